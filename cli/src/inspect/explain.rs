@@ -21,6 +21,7 @@ use crate::inspect::problem::{self, Level, Problem};
 use crate::inspect::status::{self, forecast::Risk};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::service::{Service, list::Row};
+use crate::manage::volume::leftover;
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -258,6 +259,7 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let states: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
     let found = [
         pools::missing_disks(&pools::disks(views)),
+        host::leftovers::problems(views, &leftover::deletions(None)),
         devices::problems(&states),
         exports::problems(views),
         host::services::problems(),

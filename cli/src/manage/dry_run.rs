@@ -127,7 +127,13 @@ fn is_harmless(task: &Task) -> bool {
             | Snapshots::Digest { .. }
             | Snapshots::ReadSchedule { .. },
         )
-        | Task::Pending(pending::Task::Survey | pending::Task::List | pending::Task::Generations(_))
+        | Task::Pending(
+            pending::Task::Survey
+            | pending::Task::List
+            | pending::Task::Generations(_)
+            | pending::Task::Identity(_)
+            | pending::Task::Deletions(_),
+        )
         | Task::Backups(Backup::Inspect { .. } | Backup::CheckDirectory { .. })
         | Task::Cluster(
             Cluster::Inspect

@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 
 use palisade_record::Record;
 use palisade_record::change::Progress;
+use palisade_record::deletion::Deletion;
 use palisade_record::job::{Job, Status};
 use palisade_record::operation::{Operation, Request};
 use palisade_record::volume::{Update, Volume};
@@ -192,6 +193,25 @@ pub fn status<T>() -> Call<T> {
 #[must_use]
 pub fn known_volumes() -> Call<Vec<Volume>> {
     Call::new("GET", "/local/volumes", ())
+}
+
+/// Lists the deleted volumes with a name, as the majority has them if it answers.
+#[must_use]
+pub fn deletions(name: &str) -> Call<Vec<Deletion>> {
+    Call::new("GET", &format!("/local/current-deletions/{}", segment(name)), ())
+}
+
+/// Returns at once the deleted volumes that this node knows: those with a name, or all.
+#[must_use]
+pub fn known_deletions(name: Option<&str>) -> Call<Vec<Deletion>> {
+    let name = name.map(|name| format!("/{}", segment(name))).unwrap_or_default();
+    Call::new("GET", &format!("/local/deletions{name}"), ())
+}
+
+/// Forgets the deletion that the change with this ID was to carry out.
+#[must_use]
+pub fn revoke_deletion(change: &str) -> Call<()> {
+    Call::new("POST", "/local/revoke", change)
 }
 
 /// Changes the entry of a volume that an operation has claimed.

@@ -4,11 +4,12 @@
 //! | --- | --- |
 //! | [`record`] | versioned objects, and the transactions that change them |
 //! | [`merge`] | unites two records that were changed apart |
-//! | [`node`], [`token`], [`volume`], [`operation`], [`change`], [`job`] | the kinds of object, each with its rules |
+//! | [`node`], [`token`], [`volume`], [`deletion`], [`operation`], [`change`], [`job`] | the kinds of object, each with its rules |
 //! | [`epoch`] | when a node leaves its Raft group for another one, or starts one |
 //! | [`voters`] | which nodes vote |
 
 pub mod change;
+pub mod deletion;
 pub mod epoch;
 pub mod job;
 pub mod merge;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::deletion::{self, Deletion};
 use crate::{Draft, Kind, Record, Refusal};
 
 /// A volume. Two of them can have the same name if they share no node.
@@ -99,6 +100,13 @@ pub enum Edit {
     Rename(String),
     /// It no longer exists.
     Delete,
+    /// It no longer exists, and must not return.
+    Destroy {
+        /// Those of its copies.
+        identities: BTreeSet<String>,
+        /// The ID of the change that deletes them.
+        change: Option<String>,
+    },
 }
 
 /// Returns the volumes with a name.
@@ -139,6 +147,14 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
     found.iter().for_each(|volume| draft.delete::<Volume>(&volume.id()));
     let new = match (edit.clone(), found.into_iter().max_by_key(|volume| volume.policy.is_some())) {
         (Edit::Create(new), _) | (Edit::Adopt(new), None) => Volume { id: draft.new_id(), ..new },
+        (Edit::Destroy { identities, change }, old) => {
+            let nodes = among | &old.unwrap_or_default().nodes;
+            deletion::add(
+                draft,
+                Deletion { name: name.clone(), nodes, identities, change, ..Deletion::default() },
+            );
+            return Ok(());
+        }
         (Edit::Delete, _) | (_, None) => return Ok(()),
         (Edit::Adopt(Volume { minor, port, nodes, .. }), Some(old)) => {
             Volume { minor, port, clients: &old.clients & &nodes, nodes, ..old }

@@ -112,6 +112,52 @@ fn a_command_that_was_cut_off_does_not_undo_its_successor() {
 }
 
 #[test]
+fn a_restored_node_does_not_bring_a_deleted_volume_back() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    let entries = "curl -sS --unix-socket /run/palisade/manager/api.sock http://localhost/v1/volumes";
+    let offline = |line: &str| {
+        let stop = "systemctl stop palisade-manager && palisade drbdadm down all";
+        let start = "systemctl start palisade-manager && palisade drbdadm up web";
+        succeeds(&lab, "bob", &format!("{stop}; {line} && {start}"));
+    };
+    let (remedy, reason) = ("palisade volume delete web --on bob", "leftover of a deleted volume");
+    succeeds(&lab, "alice", CREATE);
+    offline("tar cSPf /root/old.tar /etc/drbd.d /var/lib/volumes /var/lib/palisade");
+    succeeds(
+        &lab,
+        "alice",
+        "echo new | palisade volume set web shared-secret=- && palisade volume delete web --yes",
+    );
+
+    offline("tar xPf /root/old.tar");
+    for command in ["volume policy web --replicas 2", "manager resolve web --keep bob"] {
+        fails(&lab, "bob", &format!("palisade {command}"), &[reason, remedy]);
+    }
+    fails(&lab, "alice", CREATE, &[reason, remedy]);
+    assert_eq!(succeeds(&lab, "alice", entries), "[]");
+    for node in ["bob", "alice"] {
+        shows(&lab, node, "palisade status", remedy);
+    }
+    assert!(!shell(&lab, "bob", "palisade config export").out.contains("[volumes.web]"));
+    succeeds(&lab, "bob", &format!("{remedy} --yes && test ! -e /var/lib/volumes/web && {remedy} --yes"));
+    assert!(!shell(&lab, "alice", "palisade status").out.contains(reason));
+
+    // The new volume has the same nodes, minor and port.
+    succeeds(&lab, "alice", CREATE);
+    let before = succeeds(&lab, "alice", entries);
+    offline("tar xPf /root/old.tar");
+    for command in ["manager resolve web --keep alice", "volume delete web --yes", "volume grow web 32M"] {
+        fails(&lab, "alice", &format!("palisade {command}"), &[reason, remedy]);
+    }
+    shows(&lab, "alice", "palisade status", remedy);
+    succeeds(&lab, "bob", &format!("{remedy} --yes"));
+    assert_eq!(succeeds(&lab, "alice", entries), before);
+    succeeds(&lab, "alice", "palisade volume add-replica web bob");
+    healthy(&lab, "bob");
+}
+
+#[test]
 fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(2);

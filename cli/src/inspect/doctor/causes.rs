@@ -4,7 +4,8 @@ use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
 
 use super::report::Finding;
-use crate::inspect::host::{boot, devices, exports, links, pools, records, services, space};
+use crate::inspect::host::{boot, devices, exports, leftovers, links, pools, records, services, space};
+use crate::manage::volume::leftover;
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let running: Vec<&ResourceStatus> = running.iter().collect();
@@ -16,6 +17,7 @@ pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<F
         ("export", exports::problems(views)),
         ("service", services::problems()),
         ("record", records::problems()),
+        ("record", leftovers::problems(views, &leftover::deletions(None))),
         ("flapping", links::flapping(&running)),
         ("port-in-use", links::ports_in_use(views, &running)),
         ("firewall", links::one_way_firewalls(views, &running)),

@@ -15,7 +15,9 @@ use super::readiness;
 use crate::drbd_tools::adm::this_host;
 use crate::engines::old;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
-use crate::inspect::host::{self, boot, devices, exports, links, pools, records, schedules, space};
+use crate::inspect::host::{
+    self, boot, devices, exports, leftovers, links, pools, records, schedules, space,
+};
 use crate::inspect::problem::{self, Problem};
 use crate::manage::backup::record;
 use crate::manage::cluster::{corosync::Conf, settings};
@@ -30,6 +32,7 @@ use crate::manage::remote::pending::{Action, Pending};
 use crate::manage::service::Service;
 use crate::manage::service::list::{self, Row};
 use crate::manage::storage::Usage;
+use crate::manage::volume::leftover;
 
 /// Up to so many engines are woken and asked. Of more, the state files count, in which a hang shows only after 30 s.
 const ASKED_MAX: usize = 64;
@@ -39,7 +42,10 @@ pub struct Report {
     pub version: String,
     /// The nodes of its cluster and of its resources.
     pub peers: BTreeSet<String>,
-    /// Those of them that an engine or Corosync is connected to.
+    /// The members of its group that had a deleted volume.
+    #[serde(default)]
+    pub former_peers: BTreeSet<String>,
+    /// The peers that an engine or Corosync is connected to.
     pub sees: BTreeSet<String>,
     pub resources: Vec<Resource>,
     pub old_engines: Vec<String>,
@@ -201,7 +207,19 @@ pub fn report(timeout: Duration) -> Report {
     let (this, new) = (this_host(), being_created());
     // They would count as unavailable.
     let finished = config.iter().flat_map(Config::resources).filter(|one| !new.contains(one.name.as_str()));
-    let views: Vec<HostView> = finished.filter_map(|one| one.view_as(&this).ok()).collect();
+    let mut views: Vec<HostView> = finished.filter_map(|one| one.view_as(&this).ok()).collect();
+    let deletions = leftover::deletions(None);
+    let mut former_peers: BTreeSet<String> = deletions.iter().flat_map(|one| one.nodes.clone()).collect();
+    if !former_peers.is_empty() {
+        former_peers = &former_peers & &manager::known_members();
+        // It may read a disk.
+        let all = views.clone();
+        let found = in_background(move || leftovers::problems(&all, &deletions));
+        let found = found.recv_timeout(deadline.left()).unwrap_or_default();
+        // They would count as copies of a newer volume.
+        views.retain(|view| found.iter().all(|problem| !problem.is_about(&view.resource)));
+        problems.extend(found);
+    }
     let disks = pools::disks(&views);
     let usage = in_background(move || (pools::usage(&disks), pools::missing_disks(&disks)));
     let mut resources = resources(&views, timeout);
@@ -296,6 +314,7 @@ pub fn report(timeout: Duration) -> Report {
     Report {
         version: palisade_os::version!().to_owned(),
         peers,
+        former_peers,
         unknown_services,
         pools: usage,
         pending: waiting(),

@@ -21,10 +21,12 @@ pub mod volume;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use palisade_conf::hostnames_equal;
 use serde::Serialize;
 
+use crate::inspect::host::leftovers::LEFTOVER;
 use crate::inspect::problem::{Level, Problem};
-use crate::manage::remote::discover::{self, Answers, Timeouts};
+use crate::manage::remote::discover::{self, Answers, Overview, Timeouts};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::service::Service;
@@ -165,7 +167,7 @@ fn gather_within(others: &BTreeSet<String>, unseen: Duration, timeout: Option<Du
     };
     let task = Task::Report { timeout: PROGRAM_TIMEOUT.max(timeout.unwrap_or_default() / 3) };
     let ask = |timeouts: &Timeouts<'_, Report>| {
-        discover::ask_all(&task, |report: &Report| &report.peers | others, timeouts)
+        discover::ask_all(&task, |report: &Report| &(&report.peers | &report.former_peers) | others, timeouts)
     };
     let began = Instant::now();
     let mut answers = ask(&timeouts);
@@ -176,7 +178,32 @@ fn gather_within(others: &BTreeSet<String>, unseen: Duration, timeout: Option<Du
         fresh.retain(|node, answer| answer.is_ok() || answers.get(node).is_none_or(Result::is_ok));
         answers.extend(fresh);
     }
+    if answers.values().flatten().any(|report| !report.former_peers.is_empty()) {
+        drop_strangers(&mut answers, others);
+    }
     Status::of(&answers)
+}
+
+/// Drops the nodes that were asked only because they had a deleted volume, unless they have it again.
+fn drop_strangers(answers: &mut Answers<Report>, others: &BTreeSet<String>) {
+    let mut named = &Overview::of_this_node().peers | others;
+    named.insert(palisade_os::hostname());
+    let is_named = |named: &BTreeSet<String>, node: &str| named.iter().any(|one| hostnames_equal(one, node));
+    let reports = || answers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?)));
+    let has_leftover = |report: &Report| report.problems.iter().any(|one| one.short == LEFTOVER);
+    named.extend(reports().filter(|(_, report)| has_leftover(report)).map(|(node, _)| node.clone()));
+    loop {
+        let count = named.len();
+        for (node, report) in reports() {
+            if is_named(&named, node) {
+                named.extend(report.peers.iter().cloned());
+            }
+        }
+        if named.len() == count {
+            break;
+        }
+    }
+    answers.retain(|node, _| is_named(&named, node));
 }
 
 impl Status {

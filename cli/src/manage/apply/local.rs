@@ -21,7 +21,7 @@ use crate::manage::service::{self, Service};
 use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::{CONTAINER_MARK, Layout, Member};
 use crate::manage::volume::snapshot::schedule;
-use crate::manage::volume::{edit, is_in_use, set, volume_bytes};
+use crate::manage::volume::{edit, is_in_use, leftover, set, volume_bytes};
 use crate::manage::{backup, guard};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,12 +48,17 @@ pub struct Part {
 pub fn describe(only: Option<&str>) -> Result<Description> {
     let is_asked = |name: &str| only.is_none_or(|only| only == name);
     let (config, cib, mut parts) = (inventory::configuration()?, cib()?, BTreeMap::new());
+    let deletions = leftover::deletions(only);
     let bare = |resource| Part { resource, layout: None, place: Place::default(), owner: None };
     for resource in config.iter().flat_map(palisade_conf::Config::resources).filter(|one| is_asked(&one.name))
     {
         let (name, path) = (resource.name.to_string(), resource.at.file());
         let text = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
         let part = match configured(&name, &String::from_utf8_lossy(&text), cib.as_ref()) {
+            _ if leftover::is_here(&name, &deletions) => {
+                let host = palisade_os::hostname();
+                bare(Some(Resource::Unsettled(format!("{host}: {}", leftover::describe(&name, &host)))))
+            }
             Ok((layout, found)) => {
                 // Administrators often copy one drbd.conf to all hosts.
                 let Some(own) = layout.members.iter().find(|member| is_local(&member.host)) else { continue };
@@ -90,11 +95,8 @@ fn cib() -> Result<Option<Cib>> {
 
 /// What the file and the CIB say. Fails if no definition can describe that.
 fn configured(name: &str, text: &str, cib: Option<&Cib>) -> Result<(Layout, Found)> {
-    ensure!(edit::is_generated(text), "it was written by hand");
+    ensure!(edit::is_generated(text) && edit::is_first(name, text), "it was written by hand");
     ensure!(!text.contains(CONTAINER_MARK) && !holders::is_held(name), "it belongs to a container engine");
-    // The header vouches only for the resource that came with it.
-    let first = edit::tokens(text).into_iter().nth(1);
-    ensure!(first.is_some_and(|(word, _)| word == name), "it was written by hand");
     let layout = edit::read(name, text)?;
     let hosts = |has_disk: bool, is_async: bool| {
         let members = layout

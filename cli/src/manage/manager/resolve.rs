@@ -14,9 +14,9 @@ use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
 use crate::manage::remote::pending::{self, Action, Pending, Topic, Update};
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::Layout;
-use crate::manage::volume::size;
 use crate::manage::volume::snapshot::local as snapshot;
 use crate::manage::volume::snapshot::schedule::Schedule;
+use crate::manage::volume::{leftover, size};
 use crate::manage::{backup, lock_holder, notice};
 
 /// Give all nodes of a volume the resource, backup settings and snapshot schedule of one
@@ -43,6 +43,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let kept = Node::connect(keep, CONNECT_TIMEOUT).and_then(|node| node.request::<(String, String)>(&read));
     names.extend(kept.and_then(|(_, text)| edit::read(name, &text)).iter().flat_map(Layout::hosts));
     let nodes = Nodes::connect(&names, &holder)?;
+    leftover::check(&nodes, name)?;
     let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();
     let files = nodes.survey::<(String, String)>(&read, &mut Errors::default());
     let files: BTreeMap<String, String> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();

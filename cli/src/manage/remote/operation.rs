@@ -17,6 +17,7 @@ use super::attempt;
 use super::enrol::{self, Parties};
 use super::nodes::{CONNECT_TIMEOUT, Node, Nodes};
 use super::pending::{self, Action, Pending};
+use crate::manage::volume::leftover;
 
 thread_local! {
     /// The operations of this thread's command, each with its home. Their sessions end before the outcome is known.
@@ -139,6 +140,11 @@ impl Nodes {
             let is_deleted = matches!(edit, Edit::Adopt(_)) && state.deleted.contains(name);
             !is_deleted && !state.entered.contains(name)
         });
+        // This node may have been restored too, and not have caught up with the majority yet.
+        if let Some(Update { name, among, edit: Edit::Adopt(_) }) = &entry {
+            let members = self.all().only(|node| among.contains(node));
+            leftover::refuse(name, &leftover::among(&members, name, &home.manager(call::deletions(name))?))?;
+        }
         if is_new || entry.is_some() {
             home.manager(call::begin(&operation::Request {
                 operation: operation.clone(),
@@ -166,7 +172,12 @@ impl Nodes {
 
     /// Removes the entry of a volume that these nodes no longer have. If that fails, the next volume of its name replaces it.
     pub fn remove_entry(&self, name: &str) {
-        let _ = self.update_entry(&Update { name: name.to_owned(), among: self.names(), edit: Edit::Delete });
+        self.remove_entry_by(name, Edit::Delete);
+    }
+
+    /// The same with the edit of a [`leftover::destruction`].
+    pub fn remove_entry_by(&self, name: &str, edit: Edit) {
+        let _ = self.update_entry(&Update { name: name.to_owned(), among: self.names(), edit });
     }
 }
 

@@ -178,9 +178,10 @@ pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {
         .filter(|why| !is_unsupported(why))
         .collect::<Errors>()
         .check()?;
+    let edit = volume::leftover::destruction(nodes, name, None);
     nodes
         .chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true })
-        .map(|_| nodes.remove_entry(name))
+        .map(|_| nodes.remove_entry_by(name, edit))
 }
 
 /// The constraints that name a part of the service, each with whether it belongs to the service.

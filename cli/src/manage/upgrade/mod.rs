@@ -18,6 +18,7 @@ use super::remote::message::{self, Task};
 use super::remote::nodes::{Node, Nodes, is_unsupported};
 use super::{lock_holder, notice, upgrade_engine};
 use crate::inspect::status::{self, Status};
+use crate::manage::volume::leftover;
 use local::{Engine, Facts};
 
 /// How long the volumes may lack redundancy after a step, while no resync runs.
@@ -203,6 +204,10 @@ fn import_volumes(nodes: &Nodes) -> Result<()> {
     for (node, overview) in nodes.chosen::<discover::Overview>(is_member, &Task::Overview)? {
         for name in overview.volumes.into_keys() {
             if known.iter().any(|entry| entry.name == name && entry.nodes.contains(&node)) {
+                continue;
+            }
+            if let Err(why) = leftover::check(nodes, &name) {
+                Errors::from(why).warn();
                 continue;
             }
             let facts: message::Facts =

@@ -10,8 +10,10 @@ use palisade_record::operation::Outcome;
 
 use super::view::{View, report_pending};
 use super::{
-    check_no_service, check_unused, degraded, load_layout, lock_holder, notice, placement, stale_disk,
+    check_no_service, check_unused, degraded, leftover, load_layout, lock_holder, notice, placement,
+    stale_disk,
 };
+use crate::manage::cluster::listed;
 use crate::manage::confirmed;
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
@@ -38,7 +40,7 @@ pub struct Args {
     #[arg(long)]
     pub yes: bool,
     /// Nodes to delete from if the volume is not configured on this node, as after an interrupted 'create'. On a node
-    /// that was replaced, its own name deletes only its old copy
+    /// that was replaced or restored, its own name deletes only its old copy
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     pub on: Vec<String>,
     /// Refuse unless the volume has this ID, as the API lists it, and its pools are mounted
@@ -95,9 +97,8 @@ pub fn run(args: &Args) -> Result<()> {
         Err(_) if report_if_deleted(name) => return Ok(()),
         found => found?,
     };
-    let is_local_only = !args.yes && seems_left_behind(name, &known);
-    let scope =
-        if is_local_only { "on this node, which the others no longer include" } else { "on all nodes" };
+    let narrow_scope = (!args.yes).then(|| narrow_scope(args, &known)).flatten();
+    let (is_local_only, scope) = (narrow_scope.is_some(), narrow_scope.as_deref().unwrap_or("on all nodes"));
     let question = format!("This destroys all data in '{name}' {scope}. Type the volume name to confirm");
     if !args.yes && !confirmed(&question, name) {
         bail!("aborted; nothing was removed");
@@ -115,8 +116,13 @@ pub fn run(args: &Args) -> Result<()> {
         }
     };
     let Target { noted, layout, mut names } = known;
-    let mut is_leftover = false;
-    if let Some(layout) = layout.as_ref().filter(|_| noted.is_none())
+    let restored = chosen_leftovers(&nodes, args)?;
+    let mut is_leftover = !restored.is_empty();
+    if is_leftover {
+        nodes = nodes.only(|node| restored.contains(node));
+        absent.clear();
+        notice(&format!("'{name}' was deleted before; removing only its leftover"));
+    } else if let Some(layout) = layout.as_ref().filter(|_| noted.is_none())
         && is_left_behind(&nodes, layout, &args.on)?
     {
         nodes = nodes.only(is_local);
@@ -127,7 +133,10 @@ pub fn run(args: &Args) -> Result<()> {
         is_leftover || !is_local_only,
         "'{name}' has changed on the other nodes, or they no longer answer; nothing was removed"
     );
-    check_no_service(&nodes, name)?;
+    // A service of this name belongs to a newer volume, or to the configuration that was restored.
+    if restored.is_empty() {
+        check_no_service(&nodes, name)?;
+    }
     let view = match (&layout, absent.first_key_value()) {
         (_, None) => None,
         // This node goes last, so the others have been dealt with.
@@ -271,13 +280,31 @@ fn report_if_deleted(name: &str) -> bool {
     is_deleted
 }
 
-/// Predicts [`is_left_behind`] for the prompt, which must not hold a lock.
-fn seems_left_behind(name: &str, target: &Target) -> bool {
-    target.noted.is_none() && target.layout.is_some() && target.names.iter().any(|node| is_local(node)) && {
-        let (nodes, _) = Nodes::unlocked(&target.names, PROMPT_TIMEOUT);
-        let inspect = Task::Inspect { name: name.to_owned(), disk: None };
-        nodes.survey(&inspect, &mut Errors::default()).iter().any(|(_, facts)| excludes_this_node(facts))
+/// Predicts [`chosen_leftovers`] and [`is_left_behind`] for the prompt, which must not hold a lock.
+fn narrow_scope(args: &Args, target: &Target) -> Option<String> {
+    let (nodes, _) = Nodes::unlocked(&target.names, PROMPT_TIMEOUT);
+    if let Some(restored) = chosen_leftovers(&nodes, args).ok().filter(|found| !found.is_empty()) {
+        return Some(format!("on {}, where it is the leftover of a deleted volume", listed(&restored)));
     }
+    let inspect = Task::Inspect { name: args.name.clone(), disk: None };
+    let is_left_behind = target.noted.is_none()
+        && target.layout.is_some()
+        && target.names.iter().any(|node| is_local(node))
+        && nodes.survey(&inspect, &mut Errors::default()).iter().any(|(_, facts)| excludes_this_node(facts));
+    is_left_behind.then(|| "on this node, which the others no longer include".to_owned())
+}
+
+/// The nodes whose [`leftover`] is to be removed: those of `--on`, or else this one. Fails if there are leftovers, and the
+/// command may be meant for a newer volume.
+fn chosen_leftovers(nodes: &Nodes, Args { name, on, id, .. }: &Args) -> Result<BTreeSet<String>> {
+    let found = leftover::find(nodes, name);
+    let is_chosen =
+        |node: &str| if on.is_empty() { is_local(node) } else { on.iter().any(|one| one == node) };
+    let chosen: BTreeSet<String> = found.iter().filter(|node| is_chosen(node)).cloned().collect();
+    if chosen.is_empty() || id.is_some() || on.iter().any(|node| !chosen.contains(node)) {
+        leftover::refuse(name, &found)?;
+    }
+    Ok(chosen)
 }
 
 /// Whether this node was removed or replaced while it was down. The volume then lives on, and is no longer its to delete.

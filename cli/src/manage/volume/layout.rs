@@ -9,6 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use palisade_conf::Resource;
 use palisade_metadata::{Geometry, Kind, Layout as Metadata};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 /// Nodes that a volume can get later without new metadata.
 pub const PEERS_MAX: u32 = 7;
@@ -22,6 +23,14 @@ pub const HEADER: &str = "# Made by 'palisade volume";
 /// The line in the file of a volume that a container engine created.
 pub const CONTAINER_MARK: &str =
     "# Created by a container engine, which may delete it. Remove this line to prevent that.";
+
+/// How the line begins that tells a volume from all others of its name. See [`super::leftover`].
+pub const IDENTITY_MARK: &str = "# Identity: ";
+
+/// The identity of the volume that was created with this random secret.
+pub fn identity_of(secret: &str) -> String {
+    format!("{:.32x}", Sha256::digest(secret))
+}
 
 /// `rs-discard-granularity`: a resync does not allocate areas of this size that are all zeroes. It is the smallest chunk
 /// of a thin pool of LVM.
@@ -116,12 +125,12 @@ impl Layout {
         let Self { name, minor, secret, members, .. } = self;
         let migrates = if self.migrates { "        allow-two-primaries yes;\n" } else { "" };
         let mark = if self.for_containers { format!("{CONTAINER_MARK}\n") } else { String::new() };
-        let size = size_value(self.bytes);
+        let (size, identity) = (size_value(self.bytes), identity_of(secret));
         // Two nodes have no majority without each other.
         let quorum = if members.len() > 2 { "majority;\n        on-no-quorum io-error" } else { "off" };
         let mut text = format!(
             "{HEADER}'. You may edit this file: do so on every node, then run 'drbdadm adjust {name}'.\n\
-             {mark}resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n    }}\n    \
+             {mark}{IDENTITY_MARK}{identity}\nresource \"{name}\" {{\n    options {{\n        quorum {quorum};\n    }}\n    \
              disk {{\n        size {size};   # 'palisade volume grow' raises this limit; 'drbdadm resize' does not\n        \
              rs-discard-granularity {THIN_RESYNC_BYTES};\n    }}\n    \
              net {{\n        cram-hmac-alg sha256;\n        shared-secret \"{secret}\";\n{migrates}    }}\n"
@@ -255,7 +264,7 @@ pub fn check_volume_name(name: &str) -> Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use palisade_conf::{Config, HostIdentity, MemorySource};
 

@@ -18,6 +18,7 @@ pub mod edit;
 pub mod grow;
 pub mod interrupted;
 pub mod layout;
+pub mod leftover;
 pub mod list;
 pub mod members;
 pub mod moment;

@@ -11,8 +11,8 @@ use super::edit::{self, Edit};
 use super::layout::{Layout, Member};
 use super::restore::record::Restore;
 use super::{
-    POLL_INTERVAL, delete, interrupted, is_connected, is_up_to_date, load_layout, lock_holder, notice,
-    placement,
+    POLL_INTERVAL, delete, interrupted, is_connected, is_up_to_date, leftover, load_layout, lock_holder,
+    notice, placement,
 };
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
@@ -91,6 +91,7 @@ impl View {
             // Another command may have changed it while this one waited for the locks.
             let layout = find_layout(name, via)?;
             if layout.hosts().is_subset(&hosts) {
+                leftover::check(&nodes, name)?;
                 check_not_left_behind(&nodes, &layout)?;
                 let view = Self::read(required, &nodes, &absent, &layout)?;
                 view.absent().for_each(|member| notice(&view.why_absent(&member.host)));

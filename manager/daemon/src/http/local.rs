@@ -9,6 +9,7 @@ use palisade_api::Code;
 use palisade_api::types::{End, Group, Invite, NodeChange, Publication, Secret};
 use palisade_conf::hostnames_equal;
 use palisade_record::change::{self, Change, Progress};
+use palisade_record::deletion::{self, Deletion};
 use palisade_record::job::{self, Job, Status};
 use palisade_record::node::{self, Node, Settings};
 use palisade_record::operation::{self, Request};
@@ -16,7 +17,7 @@ use palisade_record::token::Role;
 use palisade_record::volume::{self, Update, Volume};
 use palisade_record::{Record, Refusal};
 
-use super::extract::{Body, Result, Shared, User, check_name};
+use super::extract::{Body, Name, Result, Shared, User, check_name};
 use super::public;
 use crate::group::invitation::Invitation;
 use crate::group::{moves, survey, votes};
@@ -36,6 +37,10 @@ pub fn routes() -> Router<Arc<Manager>> {
         .route("/local/changes", get(changes).post(publish))
         .route("/local/progress", post(advance))
         .route("/local/volumes", get(volumes).post(update_volume))
+        .route("/local/deletions", get(deletions))
+        .route("/local/deletions/{name}", get(deletions_named))
+        .route("/local/current-deletions/{name}", get(current_deletions))
+        .route("/local/revoke", post(revoke_deletion))
         .route("/local/node", post(set_node))
         .route("/local/jobs", get(unfinished_jobs).post(register_job))
         .route("/local/reconcile", post(reconcile))
@@ -127,7 +132,10 @@ async fn changes(manager: Shared) -> Json<Record> {
 
 async fn publish(manager: Shared, Body(new): Body<Publication>) -> Result<()> {
     let published = agree::commit(&manager, |draft| {
-        new.replaces.iter().for_each(|rest| change::advance(draft, rest));
+        for rest in &new.replaces {
+            change::advance(draft, rest);
+            deletion::revoke(draft, &rest.id);
+        }
         new.volume.iter().try_for_each(|update| volume::update(draft, update))?;
         change::publish(draft, &new.operation, &new.change)
     });
@@ -145,6 +153,23 @@ async fn volumes(manager: Shared) -> Json<Vec<Volume>> {
 
 async fn update_volume(manager: Shared, Body((operation, update)): Body<(String, Update)>) -> Result<()> {
     Ok(agree::commit(&manager, |draft| operation::update_volume(draft, &operation, &update)).await?)
+}
+
+async fn deletions(manager: Shared) -> Json<Vec<Deletion>> {
+    Json(deletion::list(&manager.record.borrow(), None))
+}
+
+async fn deletions_named(manager: Shared, Name(name): Name) -> Json<Vec<Deletion>> {
+    Json(deletion::list(&manager.record.borrow(), Some(&name)))
+}
+
+async fn current_deletions(manager: Shared, name: Name) -> Json<Vec<Deletion>> {
+    agree::refresh(&manager).await;
+    deletions_named(manager, name).await
+}
+
+async fn revoke_deletion(manager: Shared, Body(change): Body<String>) -> Result<()> {
+    Ok(agree::commit_quickly(&manager, |draft| deletion::revoke(draft, &change)).await?)
 }
 
 async fn set_node(

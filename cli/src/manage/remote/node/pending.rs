@@ -18,7 +18,7 @@ use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
 use crate::manage::volume::restore;
-use crate::manage::volume::{rename, set, snapshot};
+use crate::manage::volume::{leftover, rename, set, snapshot};
 use crate::manage::{backup, cluster, service};
 
 /// Those of release 0.2.0. `palisade-pending.service` runs while this directory has files.
@@ -44,6 +44,10 @@ pub enum Task {
     Reconnect { volume: String, peer: String },
     /// Answer: the generations that the local copy of this volume knows.
     Generations(String),
+    /// Answer: the identity of the local copy of this volume, if there is one.
+    Identity(String),
+    /// Answer: the deleted volumes of this name that the node knows.
+    Deletions(String),
 }
 
 pub fn execute(task: Task) -> Result<Value> {
@@ -65,6 +69,8 @@ pub fn execute(task: Task) -> Result<Value> {
             return Ok(serde_json::to_value(changes)?);
         }
         Task::Generations(volume) => return Ok(generations::read(&volume)?.into()),
+        Task::Identity(volume) => return Ok(leftover::identity(&volume).into()),
+        Task::Deletions(volume) => return Ok(serde_json::to_value(leftover::deletions(Some(&volume)))?),
         Task::Apply(change) => return Ok(apply_once(&change)?.into()),
         Task::Store(change) if change.nodes.is_empty() => remove(&change)?,
         Task::Store(change) => store(&change)?,

@@ -6,11 +6,12 @@ use palisade_record::volume as entry;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::backup;
+use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::degraded::Join;
 use crate::manage::volume::edit::Edit;
 use crate::manage::volume::rename::Rename;
 use crate::manage::volume::stale_disk::StaleDisk;
-use crate::manage::volume::{restore, snapshot};
+use crate::manage::volume::{leftover, restore, snapshot};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Action {
@@ -96,12 +97,12 @@ impl Action {
         }
     }
 
-    /// What it means for the entry of its volume in the record.
-    pub fn entry_update(&self, targets: &BTreeSet<String>) -> Option<entry::Update> {
+    /// What it means for the entry of its volume in the record, as the change `id` of a command with these `nodes`.
+    pub fn entry_update(&self, id: &str, nodes: &Nodes, targets: &BTreeSet<String>) -> Option<entry::Update> {
         let edit = match self {
             Self::Update(update) => entry::Edit::Nodes(update.members.clone()),
             Self::Rename(rename) => entry::Edit::Rename(rename.new.clone()),
-            Self::Delete { .. } => entry::Edit::Delete,
+            Self::Delete { volume, .. } => leftover::destruction(nodes, volume, Some(id)),
             _ => return None,
         };
         Some(entry::Update { name: self.volume()?.to_owned(), among: targets.clone(), edit })

@@ -22,6 +22,7 @@ use super::message::Task;
 use super::node::pending::Task as Step;
 use super::nodes::{Nodes, Unreachable};
 use crate::manage::errors::Errors;
+use crate::manage::volume::leftover;
 pub use action::{Action, Topic, Update, new_size};
 pub use delivery::{apply, deliver};
 pub use listing::{Listing, collect, combine, listings};
@@ -151,7 +152,7 @@ pub fn store_instead(
     };
     home.manager(call::publish(&Publication {
         operation,
-        volume: change.action.entry_update(&change.nodes),
+        volume: change.action.entry_update(&change.id, nodes, &change.nodes),
         change: recorded,
         replaces: old.iter().map(Pending::progress).collect(),
     }))?;
@@ -173,6 +174,12 @@ pub fn publish(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<S
 /// Drops a change for one node. If that node is up, it also refuses the change from a node that is down now.
 pub fn withdraw(nodes: &Nodes, change: &mut Pending, node: &str) -> Result<()> {
     nodes.claim(None, &Parties { others: change.recorded_on.clone(), ..Parties::default() })?;
+    // The node keeps its copy on purpose. One that is down may still have it by mistake when it returns.
+    if let Action::Delete { volume, .. } = &change.action
+        && !leftover::identities(&nodes.only(|name| name == node), volume).is_empty()
+    {
+        nodes.operation().home()?.0.manager(call::revoke_deletion(&change.id))?;
+    }
     nodes.chosen::<()>(|name| name == node, &Task::Pending(Step::Skip(change.id.clone())))?;
     change.nodes.remove(node);
     save(nodes, std::slice::from_ref(change))

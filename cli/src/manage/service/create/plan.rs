@@ -29,6 +29,7 @@ use crate::manage::service::settings::{self, Settings};
 use crate::manage::service::vhost;
 use crate::manage::service::{Service, corosync_ms, handover, read_files};
 use crate::manage::volume::layout::check_name;
+use crate::manage::volume::leftover;
 use crate::manage::volume::view::find_layout;
 use crate::manage::volume::{create, is_open, is_up_to_date, placement};
 use crate::manage::{check_spelling, cluster, fence_agent, lock_holder, notice};
@@ -78,6 +79,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     };
     let (nodes, mut reasons) =
         Nodes::reach(&(&members | &remote), &lock_holder(&format!("service create {name}")).of(&[name]));
+    leftover::check(&nodes, name)?;
     let (cib, command) = (pacemaker.cib()?, command_line(args));
     let is_resumed = is_resumed(&nodes, name, &command)?;
     let is_loaded = Service::find(&cib, name).is_ok();

@@ -21,7 +21,7 @@ use super::members::Newcomer;
 use super::placement::{self, Network, Taken};
 use super::policy;
 use super::size::parse;
-use super::{edit, lock_holder, notice};
+use super::{edit, leftover, lock_holder, notice};
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
 use crate::manage::remote::COMPATIBLE_VERSION;
@@ -255,6 +255,7 @@ fn create(args: &Args) -> Result<()> {
         (nodes, reasons, args.clone())
     };
     let args = &args;
+    leftover::check(&nodes, &args.name)?;
     // Proxmox VE, which always passes --allow-degraded, and container engines treat the result as empty and as theirs to delete.
     let must_be_new = args.allow_degraded || args.for_containers;
     if !must_be_new && let Some(existing) = Existing::find(&nodes, args)? {

@@ -93,6 +93,11 @@ pub fn is_generated(text: &str) -> bool {
     text.starts_with(HEADER)
 }
 
+/// Whether a resource is the first of its file. The comments at the top vouch only for that one.
+pub fn is_first(name: &str, text: &str) -> bool {
+    tokens(text).get(1).is_some_and(|(word, _)| word == name)
+}
+
 /// The text with another `size`. A hand-written resource that has none stays as it is: it takes what its disks have.
 pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String> {
     let mut new = with_disk_option(name, text, "size", &size_value(bytes))?;
