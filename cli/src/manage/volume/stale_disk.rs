@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use palisade_metadata::DeviceFlags;
+use palisade_metadata::{DeviceFlags, Superblock};
 use palisade_record::volume::{Edit, OldDisk};
 use palisade_roster::Roster;
 use serde::{Deserialize, Serialize};
@@ -104,13 +104,7 @@ impl StaleDisk {
 
     fn delete(&self, disk: &Disk) -> Result<()> {
         let superblock = superblock(&self.path).context("it has no readable metadata")?;
-        let lineage = superblock.vote.and_then(|vote| vote.voter().roster()).map(|roster| roster.lineage);
-        ensure!(
-            generations::is_known(&superblock, &self.generations)
-                || self.is_unfinished_copy(superblock.flags, lineage),
-            "it may have data that '{}' lacks",
-            self.volume
-        );
+        ensure!(self.has_nothing_else(&superblock), "it may have data that '{}' lacks", self.volume);
         let snapshots = disk.snapshots()?;
         for Snapshot { name, label, tag, .. } in &snapshots {
             ensure!(
@@ -120,6 +114,13 @@ impl StaleDisk {
         }
         snapshots.iter().try_for_each(|snapshot| disk.delete_snapshot(snapshot))?;
         disk.check_remove().and_then(|()| disk.remove())
+    }
+
+    /// Whether a disk is a copy of the volume, without writes of its own.
+    fn has_nothing_else(&self, superblock: &Superblock) -> bool {
+        let lineage = superblock.vote.and_then(|vote| vote.voter().roster()).map(|roster| roster.lineage);
+        generations::is_known(superblock, &self.generations)
+            || self.is_unfinished_copy(superblock.flags, lineage)
     }
 
     /// The target of an unfinished resync has nothing of its own, but it may be another volume's.
@@ -144,6 +145,7 @@ pub fn is_complete(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use palisade_metadata::{Geometry, Kind, Layout, UUID_JUST_CREATED, Version};
 
     fn hourly(time_ms: u64) -> Tag {
         Tag {
@@ -170,6 +172,16 @@ mod tests {
         let found = [Some(1), Some(2), None]
             .map(|lineage| stale(Vec::new()).is_unfinished_copy(DeviceFlags::empty(), lineage));
         assert_eq!(found, [true, false, false]);
+    }
+
+    #[test]
+    fn a_generation_that_any_disk_may_have_proves_nothing() {
+        let layout = Layout::compute(Kind::Internal, 1 << 30, None, Geometry::new(2)).unwrap();
+        let stale = StaleDisk { generations: [0, UUID_JUST_CREATED, 8].into(), ..stale(Vec::new()) };
+        let found = [0, UUID_JUST_CREATED, 8].map(|current_uuid| {
+            stale.has_nothing_else(&Superblock { current_uuid, ..Superblock::fresh(Version::V09, &layout) })
+        });
+        assert_eq!(found, [false, false, true]);
     }
 
     #[test]

@@ -32,7 +32,9 @@ fn last_write(superblock: &Superblock) -> Option<u64> {
 
 /// Whether a disk has one of the `known` generations, under either name.
 pub fn is_known(superblock: &Superblock, known: &BTreeSet<u64>) -> bool {
-    known.contains(&(superblock.current_uuid & !PRIMARY_BIT))
+    let current = superblock.current_uuid & !PRIMARY_BIT;
+    // Empty slots and the start of a history are the same in every volume.
+    ![0, UUID_JUST_CREATED].contains(&current) && known.contains(&current)
         || last_write(superblock).is_some_and(|write| known.contains(&write))
 }
 
