@@ -137,6 +137,19 @@ fn a_new_replica_gets_the_snapshots() {
 }
 
 #[test]
+fn a_replica_that_leaves_takes_its_snapshots_along() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    volume(&lab, "create web --size 8M --on alice,bob,charlie");
+    volume(&lab, "snapshot web shared");
+    volume(&lab, "snapshot web rare");
+    succeeds(&lab, "alice", "rm /var/lib/volumes/web.rare");
+    let removed = succeeds(&lab, "alice", "palisade volume remove-replica web bob 2>&1");
+    assert_eq!(files(&lab, "bob"), "web.rare");
+    assert!(removed.contains("/var/lib/volumes/web.rare"), "{removed}");
+}
+
+#[test]
 #[ignore = "takes two minutes; in ocf-tests/soak"]
 fn copies_resume_after_a_power_cut() {
     let _turn = Turn::take().unwrap();

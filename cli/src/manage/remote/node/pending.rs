@@ -14,6 +14,8 @@ use super::{generations, inventory, manager, remove, tasks, tool};
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{self, Action, Listing, Pending, Update};
+use crate::manage::storage::Disk;
+use crate::manage::storage::snapshots::Snapshot;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
@@ -208,7 +210,10 @@ fn apply(update: &Update) -> Result<Option<String>> {
         &Vec::from_iter(update.also_before.iter().chain([&update.before, &update.after])),
     )?;
     if !update.members.iter().any(|member| is_local(member)) {
-        return leave(name, update.keeps_disk);
+        let before = snapshot::local::list(name).ok();
+        let remark = leave(name, update.keeps_disk)?;
+        let snapshots = before.and_then(|(disk, snapshots)| kept_snapshots(name, &disk, &snapshots));
+        return Ok(remark.into_iter().chain(snapshots).reduce(|one, other| format!("{one}; {other}")));
     }
     // A node that was reinstalled gets the current file from `palisade node replace`.
     let Some(old) = text else { return Ok(None) };
@@ -258,6 +263,16 @@ fn apply(update: &Update) -> Result<Option<String>> {
         tool::queue_job("start", name)?;
     }
     Ok(None)
+}
+
+/// Names the snapshots that outlive the replica, because no command shows or deletes them afterwards.
+fn kept_snapshots(volume: &str, disk: &Disk, before: &[Snapshot]) -> Option<String> {
+    let left = disk.snapshots().ok()?;
+    let kept = before.iter().filter(|one| left.iter().any(|other| other.is_same(one)));
+    let names = Vec::from_iter(kept.map(|one| one.name.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!("these snapshots were kept, and no longer belong to '{volume}'; remove those that you do not need: {names}")
+    })
 }
 
 /// This node may have failed during the command that another node has finished.

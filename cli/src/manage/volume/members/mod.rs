@@ -193,7 +193,7 @@ fn finish(plan: &Plan) -> Result<()> {
         {
             bail!("{host}: '{name}' is in use; move its workload to another node, and repeat the command");
         }
-        if plan.copies_snapshots() && !keeps_disk {
+        if !keeps_disk {
             last_copy::delete_spares(&view, host).warn();
         }
         // While only some nodes have dropped it, it could lead the others and end up as the only current copy.
