@@ -239,6 +239,14 @@ for node in bob charlie; do ssh $node 'cat >/etc/drbd.conf' </etc/drbd.conf; don
     succeeds(&lab, "alice", "palisade node replace bob dave");
     succeeds(&lab, "charlie", "grep '# ours' /etc/drbd.conf && grep dave /etc/drbd.conf");
     assert_eq!(succeeds(&lab, "dave", "head -c 4 /var/lib/volumes/r0"), "kept");
+
+    let external =
+        "resource r1 { device minor 1; disk /var/lib/volumes/r1.img; meta-disk /var/lib/volumes/r1.md;
+        on alice { node-id 0; address 127.0.0.1:7701; } on charlie { node-id 1; address 127.0.0.1:7702; } }";
+    succeeds(&lab, "alice", &format!("echo '{external}' >>/etc/drbd.conf && touch /var/lib/volumes/r1.md"));
+    let deleted =
+        succeeds(&lab, "alice", "palisade volume delete r1 --yes 2>&1 && test -e /var/lib/volumes/r1.md");
+    assert!(deleted.contains("alice: /var/lib/volumes/r1.md"), "{deleted}");
 }
 
 #[test]

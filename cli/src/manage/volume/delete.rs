@@ -10,7 +10,7 @@ use palisade_record::operation::Outcome;
 
 use super::view::{View, report_pending};
 use super::{
-    check_no_service, check_unused, degraded, leftover, load_layout, lock_holder, notice, placement,
+    check_no_service, check_unused, degraded, edit, leftover, load_layout, lock_holder, notice, placement,
     stale_disk,
 };
 use crate::manage::cluster::listed;
@@ -325,12 +325,18 @@ fn is_left_behind(nodes: &Nodes, layout: &Layout, on: &[String]) -> Result<bool>
 
 /// Fails if a chosen node cannot remove the volume. Warns of each disk that a removal would leave.
 pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
-    let left = nodes.chosen::<Option<PathBuf>>(is_chosen, &Task::CheckRemove { name: name.to_owned() })?;
+    let left = nodes.chosen::<Option<PathBuf>>(&is_chosen, &Task::CheckRemove { name: name.to_owned() })?;
     for (node, path) in left.into_iter().filter_map(|(node, path)| Some((node, path?))) {
         notice(&format!(
             "{node}: {} is missing or does not belong to '{name}'; not removing it",
             path.display()
         ));
+    }
+    let read = Task::ReadConfig { name: name.to_owned() };
+    for (node, (_, text)) in nodes.only(is_chosen).survey::<(String, String)>(&read, &mut Errors::default()) {
+        if let Some(path) = edit::meta_disk(name, &text, &node) {
+            notice(&format!("{node}: {path} has the external metadata of '{name}'; not removing it"));
+        }
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ mod statement;
 use std::ops::Range;
 
 use anyhow::{Context, Result, anyhow};
-use palisade_conf::{Config, MemorySource, Resource};
+use palisade_conf::{Config, MemorySource, MetaDisk, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::manage::volume::layout::{HEADER, Layout, Member, size_value};
@@ -69,6 +69,16 @@ pub fn apply(name: &str, text: &str, edits: &[Edit]) -> Result<String> {
 /// The volume of a text.
 pub fn read(name: &str, text: &str) -> Result<Layout> {
     Layout::of(&parse(name, text)?)
+}
+
+/// The device or file with a node's metadata, unless that is internal.
+pub fn meta_disk(name: &str, text: &str, node: &str) -> Option<String> {
+    let resource = parse(name, text).ok()?;
+    let host = resource.body.hosts.iter().find(|host| host.names().iter().any(|own| *own == node))?;
+    match host.volumes.first()?.meta_disk.as_ref()? {
+        MetaDisk::Flexible(device) | MetaDisk::Indexed { device, .. } => Some(device.to_string()),
+        MetaDisk::Internal => None,
+    }
 }
 
 fn parse(name: &str, text: &str) -> Result<Resource> {
