@@ -168,6 +168,13 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     let status: Cluster = LazyCell::new(status::gather_patiently);
     let glance: Cluster = LazyCell::new(status::gather_briefly);
     explained.iter_mut().for_each(|one| add_differing_files(&status, &glance, one));
+    // The advice for any other problem would bring such a resource back.
+    let removals = host::leftovers::removals(explained.iter().filter_map(|one| one.state.as_ref()));
+    for problem in host::leftovers::problems(views, &leftover::deletions(None)).into_iter().chain(removals) {
+        if let Some(one) = explained.iter_mut().find(|one| problem.is_about(&one.name)) {
+            one.problems = vec![problem];
+        }
+    }
     for (name, service, problems) in services(&status, is_wanted) {
         if explained.iter().all(|one| one.name != name) {
             // This node is none of its volume's.
@@ -259,7 +266,6 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let states: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
     let found = [
         pools::missing_disks(&pools::disks(views)),
-        host::leftovers::problems(views, &leftover::deletions(None)),
         devices::problems(&states),
         exports::problems(views),
         host::services::problems(),

@@ -74,6 +74,11 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
         "palisade volume detach web && test ! -e /dev/drbd100 && palisade volume clone web copy",
     );
     succeeds(&lab, "bob", "echo mine >/var/lib/volumes/copy.notes && sync");
+    succeeds(
+        &lab,
+        "bob",
+        "echo '/dev/vdb /var/lib/volumes xfs noauto' >>/etc/fstab && systemctl disable pool && sync",
+    );
     let id = get(&lab, "dave", "volumes")[1]["id"].clone();
 
     lab.power_cut("bob").unwrap();
@@ -84,7 +89,13 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
     let entry = &get(&lab, "charlie", "volumes")[1];
     assert_eq!((&entry["id"], &entry["nodes"]), (&id, &json!(["alice", "charlie", "dave"])));
 
+    // Without its pool, it cannot drop the volumes yet.
     power_on(&lab, "bob");
+    shows(&lab, "alice", "palisade status", "/var/lib/volumes is not mounted");
+    let report = status(&lab, "alice");
+    assert!(report["health"] == "warning" && report["volumes"].as_array().unwrap().len() == 2, "{report}");
+    shows(&lab, "bob", "palisade explain web", "was removed from web");
+    succeeds(&lab, "bob", "mount /var/lib/volumes && { palisade node catch-up || true; }");
     shows(&lab, "alice", "palisade status --all", "copy.notes may be");
     succeeds(
         &lab,

@@ -9,7 +9,7 @@
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`files`] | a resource file that differs between nodes |
-//! | [`leftovers`] | a deleted volume that a restore has brought back |
+//! | [`leftovers`] | a deleted volume that a restore has brought back; a volume that has dropped this node |
 //! | [`manager`] | a manager that is stopped, broken or cut off |
 //! | [`policies`] | too few replicas or failure domains; a rebuild that has failed |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |

@@ -223,6 +223,14 @@ pub fn report(timeout: Duration) -> Report {
     let disks = pools::disks(&views);
     let usage = in_background(move || (pools::usage(&disks), pools::missing_disks(&disks)));
     let mut resources = resources(&views, timeout);
+    // Each would count as a second volume of its name, and an unavailable one.
+    for removal in leftovers::removals(resources.iter().filter_map(|resource| resource.state.as_ref())) {
+        if let Some(index) = resources.iter().position(|resource| removal.is_about(&resource.name)) {
+            resources.remove(index);
+            views.retain(|view| !removal.is_about(&view.resource));
+            problems.push(removal);
+        }
+    }
     let running: Vec<&ResourceStatus> =
         resources.iter().filter_map(|resource| resource.state.as_ref()).collect();
     let connected = running
@@ -234,7 +242,8 @@ pub fn report(timeout: Duration) -> Report {
         old::outdated(running.iter().map(|state| state.name.clone())).map(|(name, _)| name).collect();
     let usage = usage.recv_timeout(deadline.left());
     problems.extend(usage.is_err().then(pools::not_responding));
-    let (usage, missing_disks) = usage.unwrap_or_default();
+    let (usage, mut missing_disks) = usage.unwrap_or_default();
+    missing_disks.retain(|problem| views.iter().any(|view| problem.is_about(&view.resource)));
     let entries = catalog::known();
     let found = [
         host::policies::problems(&entries, &views),
