@@ -137,6 +137,18 @@ impl Action {
         let input = if let Self::SetOptions { options, .. } = self { options.check()? } else { None };
         let (command, options, operands) = self.words();
         let (options, operands) = (options.concat(), operands.concat());
+        // Without a setting, these commands only print the current ones.
+        if options.is_empty()
+            && matches!(
+                self,
+                Self::SetPolicy { .. }
+                    | Self::ScheduleSnapshots { .. }
+                    | Self::SetUpBackups { .. }
+                    | Self::SetService { .. }
+            )
+        {
+            return Err(Code::Invalid.with("this action needs at least one setting"));
+        }
         let is_about_node = command.starts_with("node ");
         let volumes = match self {
             Self::CloneVolume { .. } | Self::RenameVolume { .. } => 2,

@@ -119,6 +119,19 @@ fn a_job_can_be_cancelled_and_outlives_its_terminal() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
     run_with_slow_resync(&lab);
+    for (action, cause) in [
+        (json!({"action": "create-volume", "name": "new", "replicas": 2}), "size"),
+        (json!({"action": "create-volume", "name": "new", "size": "8M"}), "--on"),
+        (json!({"action": "create-service", "name": "new", "nfs": true}), "ip"),
+        (json!({"action": "set-options", "name": "web", "options": {}}), "KEY=VALUE"),
+        (json!({"action": "set-up-backups", "name": "web"}), "setting"),
+        (json!({"action": "set-node", "node": "bob"}), "domain"),
+        (json!({"action": "grow-volume", "name": "web", "size": "much"}), "much"),
+        (json!({"action": "set-policy", "name": "web", "replicas": 2, "off": true}), "off"),
+    ] {
+        let answer = post(&lab, "dave", &action);
+        assert!(answer["code"] == "invalid" && answer["message"].to_string().contains(cause), "{answer}");
+    }
     let add = json!({"action": "add-replica", "name": "web", "node": "dave"});
     let id = post(&lab, "dave", &add)["id"].clone();
     assert_eq!(post(&lab, "bob", &add)["id"], id);

@@ -50,6 +50,13 @@ enum Command {
         /// ID of the job
         id: String,
     },
+    /// Print what is wrong with the arguments of a command, and run nothing; the manager calls this for each request
+    #[command(hide = true)]
+    Check {
+        /// The command, without 'palisade'
+        #[arg(last = true)]
+        words: Vec<String>,
+    },
 }
 
 /// Runs a command, and returns the exit status.
@@ -58,12 +65,21 @@ pub fn run(args: &Args) -> i32 {
     crate::manage::exit_status("job", execute(&args.command))
 }
 
+/// In one line, and without the usage text.
+fn syntax_error(words: &[String]) -> Option<String> {
+    let words = std::iter::once("palisade").chain(words.iter().map(String::as_str));
+    let text = crate::commands::describe().try_get_matches_from(words).err()?.to_string();
+    let cause = text.trim_start_matches("error:").split("\n\n").next()?;
+    Some(Vec::from_iter(cause.split_whitespace()).join(" "))
+}
+
 fn execute(command: &Command) -> Result<()> {
     ensure!(
-        manager::is_set_up() || matches!(command, Command::List { .. }),
+        manager::is_set_up() || matches!(command, Command::List { .. } | Command::Check { .. }),
         "this node is in no group, and has no jobs"
     );
     match command {
+        Command::Check { words } => print(&syntax_error(words).unwrap_or_default()),
         Command::List { all, json } => {
             let mut jobs = super::history::read(&call::jobs())?;
             jobs.retain(|job| *all || !job.state.is_final());

@@ -11,9 +11,10 @@ use palisade_record::job::{self, Job, Status};
 use palisade_record::{Record, Refusal, operation, volume};
 
 use super::extract::{Body, Name, Result, Shared, User};
-use crate::agree;
+use crate::{agree, session};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// All nodes store a job's arguments.
 const COMMAND_BYTES_MAX: usize = 16 << 10;
 
@@ -43,6 +44,7 @@ pub async fn create_job(
     if job.status.command.len() > COMMAND_BYTES_MAX {
         return Err(Code::TooLarge.with("the arguments are longer than 16 KiB").into());
     }
+    check_arguments(&job).await?;
     let submitted = agree::commit(&manager, |draft| {
         let mut job = job.clone();
         job.status.node = runner(draft.record, &job, &manager.name, |node| !silent.contains_key(node))
@@ -58,6 +60,21 @@ pub async fn create_job(
         }
     });
     Ok((StatusCode::ACCEPTED, Json(submitted.await?)))
+}
+
+/// Asks the command's own parser, which alone knows the values and the combinations that it accepts.
+async fn check_arguments(job: &Job) -> Result<()> {
+    let output = session::cli(&["job", "check", "--"])?.args(&job.args).kill_on_drop(true).output();
+    let output = tokio::time::timeout(CHECK_TIMEOUT, output)
+        .await
+        .map_err(|_| Code::Internal.with("timed out checking the request"))??;
+    match String::from_utf8_lossy(&output.stdout).trim() {
+        _ if !output.status.success() => {
+            Err(Code::Internal.with(String::from_utf8_lossy(&output.stderr).trim()).into())
+        }
+        "" => Ok(()),
+        why => Err(Code::Invalid.with(why).into()),
+    }
 }
 
 /// Show a job
