@@ -20,6 +20,7 @@ pub const COMMANDS: &[&str] = &[
     "backup set",
     "cluster create",
     "cluster destroy",
+    "manager resolve",
     "node add",
     "node maintenance",
     "node remove",

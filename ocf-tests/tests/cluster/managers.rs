@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use crate::servers::{
-    Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell,
-    shows, some_servers, succeeds,
+    Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, plans, power_on, remove_firewall, servers,
+    shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -94,6 +94,8 @@ fn a_command_that_was_cut_off_does_not_undo_its_successor() {
     );
     shows(&lab, "alice", "palisade status", "backup settings differ");
     shows(&lab, "alice", "palisade status --json", "resource files differ");
+    plans(&lab, "bob", "palisade manager resolve web --keep alice", "bob: would get the resource of alice");
+    succeeds(&lab, "bob", "grep 'ko-count 5' /etc/drbd.d/web.res");
     succeeds(
         &lab,
         "bob",

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 use palisade_control::ResourceStatus;
+use palisade_os::human;
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::discover::Overview;
@@ -17,7 +18,7 @@ use crate::manage::volume::layout::Layout;
 use crate::manage::volume::snapshot::local as snapshot;
 use crate::manage::volume::snapshot::schedule::Schedule;
 use crate::manage::volume::{leftover, size};
-use crate::manage::{backup, lock_holder, notice};
+use crate::manage::{backup, dry_run, lock_holder, notice};
 
 /// Give all nodes of a volume the resource, backup settings and snapshot schedule of one
 ///
@@ -93,6 +94,11 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
         };
         resolutions.push((action, targets, old));
     }
+    dry_run::stop(|| {
+        let lines =
+            resolutions.iter().map(|(action, _, old)| describe(name, keep, action, old, &files, &replicas));
+        lines.flatten().collect::<Vec<_>>()
+    })?;
     nodes.claim_unchecked(Some(name), &parties)?;
     for (action, targets, old) in resolutions {
         pending::store_instead(&nodes, &format!("give {name} the settings of {keep}"), action, targets, old)?;
@@ -117,6 +123,52 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// The plan for one topic, for a dry run.
+fn describe(
+    name: &str,
+    keep: &str,
+    action: &Action,
+    old: &[Pending],
+    files: &BTreeMap<String, String>,
+    replicas: &Nodes,
+) -> Vec<String> {
+    let gets = |what: &str, differs: &dyn Fn(&Node) -> bool| {
+        let changed = replicas.sessions.iter().filter(|node| differs(node));
+        changed.map(|node| format!("{}: would get the {what} of {keep}", node.name)).collect()
+    };
+    let mut lines: Vec<String> = match action {
+        Action::Update(update) => {
+            let changed =
+                files.iter().filter(|(_, text)| edit::words(name, text).ok().as_ref() != Some(&update.after));
+            let line = |(node, _): (&String, _)| match update
+                .own_edits
+                .get(node)
+                .and_then(|own| pending::new_size(own))
+            {
+                _ if !update.members.contains(node) => {
+                    format!("{node}: would drop {name}, and keep its disk")
+                }
+                Some(bytes) => {
+                    format!("{node}: would get the resource of {keep}, and grow to {}", human::size(bytes))
+                }
+                None => format!("{node}: would get the resource of {keep}"),
+            };
+            changed.map(line).collect()
+        }
+        Action::Backups { settings, .. } => {
+            gets("backup settings", &|node| backup::settings::of(node, name).ok().as_ref() != Some(settings))
+        }
+        Action::Snapshots { change: snapshot::Change::Schedule(schedule), .. } => {
+            gets("snapshot schedule", &|node| schedule_of(node, name).ok().as_ref() != Some(schedule))
+        }
+        _ => Vec::new(),
+    };
+    lines.extend(
+        old.iter().map(|change| format!("{name}: would replace the pending change '{}'", change.summary)),
+    );
+    lines
 }
 
 /// A file from before a replica was added would leave the volume without its data, if only that replica is current.
