@@ -30,6 +30,9 @@ fn nodes_work_without_ssh_until_they_are_removed() {
     shows(&lab, "dave", "palisade history web | tr -s ' '", "kim bob done volume create web");
     healthy(&lab, "charlie");
     assert!(!shell(&lab, "alice", "palisade doctor").out.contains("cannot compare"));
+    let token = "palisade manager token delete old";
+    succeeds(&lab, "bob", &format!("palisade manager token create old && {token} && {token}"));
+    fails(&lab, "bob", "palisade manager token delete odl", &["not found"]);
 
     // A resync blocks neither other volumes, nor a change of its own speed.
     succeeds(&lab, "alice", "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=16 conv=fsync status=none");

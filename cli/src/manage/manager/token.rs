@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use palisade_api::call;
 use palisade_api::types::{NewToken, TokenInfo};
+use palisade_api::{Code, Error, call};
 use palisade_record::token::Role;
 
+use crate::manage::remote::catalog;
 use crate::manage::remote::node::manager;
 use crate::manage::schedule::parse_interval;
 use crate::output::{local_time, print, table};
@@ -64,10 +65,16 @@ pub fn run(args: &Args) -> Result<()> {
         Command::List { json: false } => {
             print(&table(["NAME", "ROLE", "EXPIRES"], manager::send(&call::tokens())?.into_iter().map(row)));
         }
-        Command::Delete { name } => {
-            manager::send(&call::delete_token(name))?;
-            println!("{name}: deleted");
-        }
+        Command::Delete { name } => match manager::send(&call::delete_token(name)) {
+            Ok(()) => println!("{name}: deleted"),
+            Err(why)
+                if why.downcast_ref::<Error>().is_some_and(|why| why.code == Code::NotFound)
+                    && catalog::has_run(&format!("manager token delete {name}")) =>
+            {
+                println!("{name}: already deleted");
+            }
+            Err(why) => return Err(why),
+        },
     }
     Ok(())
 }
