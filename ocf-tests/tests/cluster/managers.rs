@@ -147,6 +147,7 @@ fn a_restored_node_does_not_bring_a_deleted_volume_back() {
     assert!(!shell(&lab, "bob", "palisade config export").out.contains("[volumes.web]"));
     succeeds(&lab, "bob", &format!("{remedy} --yes && test ! -e /var/lib/volumes/web && {remedy} --yes"));
     assert!(!shell(&lab, "alice", "palisade status").out.contains(reason));
+    assert!(!shell(&lab, "alice", "palisade doctor").out.contains("copy the file"));
 
     // The new volume has the same nodes, minor and port.
     succeeds(&lab, "alice", CREATE);

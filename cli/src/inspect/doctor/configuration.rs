@@ -1,12 +1,16 @@
 //! The configuration: what `palisade config lint` finds, and the resources that are for this host.
 
+use palisade_api::call;
 use palisade_conf::lint::{Severity, Spot};
 use palisade_conf::view::HostView;
 use palisade_conf::{Config, FileSource, HostIdentity, Resource};
+use palisade_record::volume::Volume;
 
 use super::report::Finding;
 use crate::drbd_tools::adm;
 use crate::inspect::lint;
+use crate::manage::remote::node::manager;
+use crate::manage::remote::nodes::is_local;
 
 const AREA: &str = "configuration";
 const CREATE: &str = "copy the file from another node, or run 'palisade volume create'";
@@ -28,7 +32,7 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     let host = adm::this_host();
     let Some(file) = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource))
     else {
-        findings.push(Finding::error(AREA, "", "/etc/drbd.conf not found.").remedy(CREATE));
+        findings.push(without_resources("/etc/drbd.conf not found."));
         return Setup { host, file: String::new(), views: Vec::new() };
     };
     let report = lint::of_this_host(&file);
@@ -55,6 +59,16 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     Setup { host, file, views }
 }
 
+/// A member of a group may have no volume, if the record gives it none.
+fn without_resources(cause: &str) -> Finding {
+    let is_spare =
+        |volumes: Vec<Volume>| !volumes.iter().flat_map(|one| &one.nodes).any(|node| is_local(node));
+    if manager::known_members().len() > 1 && manager::peek(&call::known_volumes()).is_ok_and(is_spare) {
+        return Finding::good(AREA, "", "this member of the group has no volume.");
+    }
+    Finding::error(AREA, "", cause).remedy(CREATE)
+}
+
 fn count(resources: usize) -> String {
     format!("{resources} resource{}", if resources == 1 { "" } else { "s" })
 }
@@ -69,7 +83,7 @@ fn views(config: &Config, host: &HostIdentity, findings: &mut Vec<Finding>) -> V
         names.sort_unstable();
         names.dedup();
         findings.push(if names.is_empty() {
-            Finding::error(AREA, "", format!("{} defines no resources.", config.file())).remedy(CREATE)
+            without_resources(&format!("{} defines no resources.", config.file()))
         } else {
             let names = names.join(", ");
             let text = format!(
