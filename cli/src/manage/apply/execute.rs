@@ -106,7 +106,16 @@ impl Executor<'_> {
                 delete::run(&delete::Args { name, yes: true, on, id: None, unless_held: false })
             }
             Action::Remove(Part::Node(node, _)) => {
-                remove_replica::run(&remove_replica::Args { name, node, force: false, via })
+                let hint = anyhow!(
+                    "the --force of 'apply' is only for options; to force this step, run 'palisade volume remove-replica {name} {node} --force'"
+                );
+                remove_replica::run(&remove_replica::Args { name, node, force: false, via }).map_err(|why| {
+                    if format!("{why:#}").contains("--force") {
+                        Errors::from(why).and(hint).into()
+                    } else {
+                        why
+                    }
+                })
             }
             Action::Remove(Part::Service) => {
                 service::delete::run(&service::delete::Args { name, delete_volume: None })
