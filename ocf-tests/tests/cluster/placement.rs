@@ -220,6 +220,8 @@ fn a_broken_node_does_not_block_a_rebuild() {
         "{output}"
     );
     succeeds(&lab, "dave", "test ! -e /var/lib/palisade/volumes/web.json");
+    let lowered = "palisade volume policy web --replicas 2 && palisade volume rebuild web 2>&1";
+    assert!(succeeds(&lab, "alice", lowered).contains("web has 3 replicas, and its policy asks for 2"));
 }
 
 fn run_with_slow_resync(lab: &Lab) {

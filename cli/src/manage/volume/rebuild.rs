@@ -53,6 +53,13 @@ pub fn run(Args { name, only }: &Args) -> Result<()> {
             lost.iter().for_each(|node| {
                 notice(&format!("{node} stays a node of {name}, because no other can take its place"));
             });
+            let count = layout.main_site().replicas().count();
+            if count > policy.replicas {
+                notice(&format!(
+                    "{name} has {count} replicas, and its policy asks for {}; 'palisade volume remove-replica' removes one",
+                    policy.replicas
+                ));
+            }
             println!("{name}: nothing is left to rebuild");
             return Ok(());
         }
