@@ -37,6 +37,12 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     let volume = &healthy(&lab, "bob")["volumes"][0];
     assert_eq!((&volume["guaranteed"], &volume["copies"]), (&true.into(), &2.into()), "{volume}");
 
+    succeeds(&lab, "alice", "palisade volume policy web --replicas 3 --rebuild-after never");
+    for node in ["alice", "bob"] {
+        shows(&lab, "dave", "palisade status", &format!("{node}: web: replicas in 2 of 3 domains"));
+    }
+    succeeds(&lab, "alice", "palisade volume policy web --off");
+
     plans(&lab, "bob", "palisade volume promote web dave", "no write would be lost");
     succeeds(&lab, "bob", "palisade volume promote web dave");
     assert_eq!(checksum(&lab, "dave"), first);
