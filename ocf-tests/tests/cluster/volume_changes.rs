@@ -247,6 +247,18 @@ for node in bob charlie; do ssh $node 'cat >/etc/drbd.conf' </etc/drbd.conf; don
     let deleted =
         succeeds(&lab, "alice", "palisade volume delete r1 --yes 2>&1 && test -e /var/lib/volumes/r1.md");
     assert!(deleted.contains("alice: /var/lib/volumes/r1.md"), "{deleted}");
+
+    // Its metadata identifies it after a restore. With new metadata, the same file is a new volume.
+    succeeds(&lab, "alice", "tar cSPf /root/old.tar /etc/drbd.conf /var/lib/volumes/r0.img");
+    succeeds(&lab, "alice", "palisade drbdadm secondary r0 && palisade volume delete r0 --yes");
+    succeeds(&lab, "alice", "tar xPf /root/old.tar");
+    shows(&lab, "alice", "palisade explain r0", "leftover of a deleted volume");
+    succeeds(
+        &lab,
+        "alice",
+        "truncate -s 0 /var/lib/volumes/r0.img && truncate -s 16M /var/lib/volumes/r0.img",
+    );
+    succeeds(&lab, "alice", "palisade drbdadm create-md --force r0 && ! palisade explain r0 | grep leftover");
 }
 
 #[test]
