@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{Load, fails, healthy, interrupt, power_on, servers, shell, shows, succeeds};
+use crate::servers::{
+    Load, fails, healthy, interrupt, power_on, servers, shell, shows, some_servers, succeeds,
+};
 use palisade_ocf_tests::{Lab, Turn};
 
 const WRITE: &str = "echo $n | dd of=/srv/web/count conv=fsync,notrunc status=none";
@@ -291,6 +293,40 @@ fn an_interrupted_delete_tells_a_repair_from_a_write() {
         shows(&lab, node, "palisade node catch-up 2>&1", "'written' may have been written here");
         let left = "cd /var/lib/volumes; ls; head -n 1 written";
         assert_eq!(succeeds(&lab, node, left), "written\nnew\n");
+    }
+    // A copy that is kept on purpose is no leftover.
+    succeeds(&lab, "alice", "palisade node forget alice && palisade node forget bob");
+    succeeds(&lab, "alice", "palisade volume policy written --replicas 2");
+}
+
+#[test]
+fn an_unfinished_volume_is_deleted_while_a_node_is_down() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    for name in ["late", "early"] {
+        let command = format!("palisade volume create {name} --size 8M --on alice,bob --tiebreaker charlie");
+        interrupt(&lab, "alice", &command, "connecting the nodes");
+    }
+    // As before its files were written.
+    let rewind = r#"palisade drbdadm down early && rm /etc/drbd.d/early.res &&
+        sed -i -E 's/(is_kept": *)true/\1false/' /var/lib/palisade/volumes/early.json && sync"#;
+    for node in ["alice", "bob"] {
+        succeeds(&lab, node, rewind);
+    }
+    // As just before its first sync.
+    let advance = r#"sed -i -E 's/(is_kept": *)false/\1true/' /var/lib/palisade/volumes/late.json && sync"#;
+    for node in ["alice", "bob", "charlie"] {
+        succeeds(&lab, node, advance);
+    }
+    succeeds(&lab, "bob", "palisade drbdadm down late && sync");
+    lab.power_cut("bob").unwrap();
+    succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    succeeds(&lab, "alice", "palisade volume delete late --yes && palisade volume delete early --yes");
+    power_on(&lab, "bob");
+    let files =
+        "find /etc/drbd.d /var/lib/volumes /var/lib/palisade/volumes -type f | grep -c 'late\\|early'";
+    for node in ["alice", "bob", "charlie"] {
+        shows(&lab, node, &format!("echo left: $({files})"), "left: 0");
     }
 }
 

@@ -137,12 +137,20 @@ pub fn run(args: &Args) -> Result<()> {
     if restored.is_empty() {
         check_no_service(&nodes, name)?;
     }
+    let begun = intent::read(name)?.filter(|record| record.change == Change::Create);
     let view = match (&layout, absent.first_key_value()) {
         (_, None) => None,
         // This node goes last, so the others have been dealt with.
         _ if intent::read(name)?.is_some_and(|record| record.change == Change::Delete) => None,
-        // A container engine there may still have it, and an unfinished volume has no file to identify it by.
-        (Some(layout), Some(_)) if !args.unless_held && noted.is_none() => {
+        // Its creation has not come as far as this node's file, so it has no data.
+        _ if !args.unless_held
+            && begun.as_ref().is_some_and(|begun| !begun.is_committed)
+            && load_layout(name).is_err() =>
+        {
+            None
+        }
+        // A container engine there may still have it, and the note of a move may be about another volume.
+        (Some(layout), Some(_)) if !args.unless_held && (noted.is_none() || begun.is_some()) => {
             Some(View::of(&nodes, &absent, layout)?)
         }
         (_, Some((node, reason))) => bail!("{node}: {reason}"),
@@ -189,13 +197,23 @@ pub fn run(args: &Args) -> Result<()> {
         nodes.claim(Some(name), &Parties { volume: None, ..Parties::of_volume(&layout) })?;
         remove_newcomers(&layout);
         degraded::cancel(&nodes.only(|node| names.contains(node)), name)?;
-        // From here on, the managers finish it. An unfinished volume has no file to identify it by.
-        if let Some(view) =
-            view.or_else(|| View::of(&nodes, &absent, &layout).ok().filter(|_| noted.is_none()))
-        {
-            stale_disk::discard(&view, |_| true)?;
+        let view = view.or_else(|| View::of(&nodes, &absent, &layout).ok().filter(|_| noted.is_none()));
+        let deletion = match (view, begun.filter(|_| !absent.is_empty())) {
+            (Some(view), _) => {
+                stale_disk::discard(&view, |_| true)?;
+                Some(view.deletion()?)
+            }
+            (None, Some(begun)) => Some(Action::Delete {
+                volume: name.clone(),
+                before: edit::words(name, &begun.text)?,
+                generations: Some(BTreeSet::new()),
+            }),
+            (None, None) => None,
+        };
+        // From here on, the managers finish it.
+        if let Some(deletion) = deletion {
             let targets = names.iter().chain(absent.keys()).cloned().collect();
-            recorded = Some(pending::store(&nodes, &format!("delete {name}"), view.deletion()?, targets)?);
+            recorded = Some(pending::store(&nodes, &format!("delete {name}"), deletion, targets)?);
             report_pending(absent.keys());
         }
     }

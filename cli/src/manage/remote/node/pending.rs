@@ -153,6 +153,10 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
             bail!("a later release has made this change; upgrade Palisade on all nodes")
         }
         Action::Update(update) => apply(update)?,
+        Action::Delete { volume, before, .. } if is_only_begun(volume, before)? => {
+            forget_service_command(volume)?;
+            remove::run(volume, false).map(|()| None)?
+        }
         Action::Delete { volume, before, generations } => {
             if let (Some(_), Some(known)) = (checked_file(volume, &[before])?, generations) {
                 generations::check_known(volume, known)?;
@@ -181,6 +185,15 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
     };
     record_applied(change.reverts.iter().chain([&change.id]).cloned())?;
     Ok(remark)
+}
+
+/// Whether this node was creating the volume with these words, and had not come as far as any data. It may have no file yet.
+fn is_only_begun(volume: &str, words: &[String]) -> Result<bool> {
+    Ok(intent::read(volume)?.is_some_and(|begun| {
+        begun.change == Change::Create
+            && !begun.is_committed
+            && edit::words(volume, &begun.text).is_ok_and(|own| own == words)
+    }))
 }
 
 fn is_configured(volume: &str) -> Result<bool> {
