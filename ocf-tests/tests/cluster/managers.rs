@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use crate::servers::{
-    Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, plans, power_on, remove_firewall, servers,
-    shell, shows, some_servers, succeeds,
+    Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, hold_drbdadm, interrupt, plans, power_on,
+    remove_firewall, servers, shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -66,10 +66,7 @@ fn a_command_that_was_cut_off_does_not_undo_its_successor() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);
     succeeds(&lab, "alice", &format!("{CREATE} && {SHORT_TIMEOUTS}"));
-    // While another drbdadm seems to be at work there, the command cannot finish.
-    let hold = "import fcntl, signal; file = open('/run/palisade/drbdadm.lock', 'a'); fcntl.lockf(file, fcntl.LOCK_EX); open('/run/held', 'w'); signal.pause()";
-    succeeds(&lab, "charlie", &format!("systemd-run --unit hold python3 -c \"{hold}\""));
-    shows(&lab, "charlie", "ls /run", "held");
+    hold_drbdadm(&lab, "charlie");
     let first = lab.begin("alice", &["palisade", "volume", "set", "web", "ko-count=5"]).unwrap();
     shows(&lab, "bob", FILE, "ko-count 5;");
     lab.partition(&["alice"]).unwrap();

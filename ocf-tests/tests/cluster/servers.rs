@@ -93,6 +93,13 @@ pub fn interrupt(lab: &Lab, node: &str, command: &str, step: &str) {
     assert!(!running.wait().unwrap().success());
 }
 
+/// No command can finish on the node, because another drbdadm seems to be at work, until `systemctl stop hold`.
+pub fn hold_drbdadm(lab: &Lab, node: &str) {
+    let hold = "import fcntl, signal; file = open('/run/palisade/drbdadm.lock', 'a'); fcntl.lockf(file, fcntl.LOCK_EX); open('/run/held', 'w'); signal.pause()";
+    succeeds(lab, node, &format!("systemd-run --unit hold python3 -c \"{hold}\""));
+    shows(lab, node, "ls /run", "held");
+}
+
 /// Damages one MiB of a file in the pool, as a disk would.
 pub fn rot(lab: &Lab, node: &str, file: &str, mib: u64) {
     let at = mib * 256;

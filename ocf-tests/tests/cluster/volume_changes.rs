@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    Load, fails, healthy, interrupt, power_on, servers, shell, shows, some_servers, succeeds,
+    Load, fails, healthy, hold_drbdadm, interrupt, power_on, servers, shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -319,12 +319,20 @@ fn an_unfinished_volume_is_deleted_while_a_node_is_down() {
         succeeds(&lab, node, advance);
     }
     succeeds(&lab, "bob", "palisade drbdadm down late && sync");
+    // This one loses bob while it runs, and is rolled back.
+    hold_drbdadm(&lab, "bob");
+    let words =
+        ["palisade", "volume", "create", "cut", "--size=8M", "--on=alice,bob", "--tiebreaker=charlie"];
+    let running = lab.begin("alice", &words).unwrap();
+    shows(&lab, "bob", "ls /var/lib/volumes && sync", "cut");
     lab.power_cut("bob").unwrap();
+    let errors = String::from_utf8(running.wait_with_output().unwrap().stderr).unwrap();
+    assert!(errors.contains("Rolled back"), "{errors}");
     succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
     succeeds(&lab, "alice", "palisade volume delete late --yes && palisade volume delete early --yes");
     power_on(&lab, "bob");
     let files =
-        "find /etc/drbd.d /var/lib/volumes /var/lib/palisade/volumes -type f | grep -c 'late\\|early'";
+        "find /etc/drbd.d /var/lib/volumes /var/lib/palisade/volumes -type f | grep -c 'late\\|early\\|cut'";
     for node in ["alice", "bob", "charlie"] {
         shows(&lab, node, &format!("echo left: $({files})"), "left: 0");
     }

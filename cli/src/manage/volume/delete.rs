@@ -203,11 +203,7 @@ pub fn run(args: &Args) -> Result<()> {
                 stale_disk::discard(&view, |_| true)?;
                 Some(view.deletion()?)
             }
-            (None, Some(begun)) => Some(Action::Delete {
-                volume: name.clone(),
-                before: edit::words(name, &begun.text)?,
-                generations: Some(BTreeSet::new()),
-            }),
+            (None, Some(begun)) => Some(deletion_of_unfinished(name, &begun.text)?),
             (None, None) => None,
         };
         // From here on, the managers finish it.
@@ -239,6 +235,15 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: removed from {names}");
     }
     Ok(())
+}
+
+/// The change that deletes the volume of this file, unless a copy has data.
+pub fn deletion_of_unfinished(name: &str, text: &str) -> Result<Action> {
+    Ok(Action::Delete {
+        volume: name.to_owned(),
+        before: edit::words(name, text)?,
+        generations: Some(BTreeSet::new()),
+    })
 }
 
 /// A node that was getting the snapshots when its command ended is not in the volume's file yet.

@@ -1,5 +1,6 @@
 //! Creates a planned volume on its nodes, or rolls it back.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,10 +9,13 @@ use palisade_control::{Guarantee, ResourceStatus, Role};
 use super::{Args, Plan};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Change, Facts, IntentRecord, Task};
-use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::remote::nodes::{Node, Nodes, Unreachable};
+use crate::manage::remote::pending;
 use crate::manage::storage::Disk;
+use crate::manage::volume::delete::deletion_of_unfinished;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::Layout;
+use crate::manage::volume::view::report_pending;
 use crate::manage::volume::{CONNECT_TIMEOUT, all_up_to_date, state, wait, wait_connected};
 use crate::manage::{notice, tls};
 
@@ -32,6 +36,14 @@ impl Plan {
         self.facts.iter().filter_map(|(node, facts)| Some((node, &facts.disk.as_ref()?.as_ref().ok()?.disk)))
     }
 
+    /// Whether no earlier command has come as far as data.
+    fn is_unused(&self) -> bool {
+        let is_unused = |facts: &Facts| {
+            facts.unfinished.as_ref().map_or(facts.volume.is_none(), |begun| !begun.is_committed)
+        };
+        self.facts.iter().all(|(_, facts)| is_unused(facts))
+    }
+
     /// As [`execute`], with a `comment` as the second line of the file.
     pub fn execute_with(
         &self,
@@ -49,15 +61,15 @@ impl Plan {
             tls::provide::run(nodes, |_| true)?;
             text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
         }
-        let assume_clean = provision(nodes, &self.layout, text, &self.facts, seed)
-            .inspect_err(|_| roll_back(nodes, name, false))?;
+        let assume_clean = provision(nodes, &self.layout, text.clone(), &self.facts, seed)
+            .inspect_err(|_| roll_back(nodes, name, self.is_unused().then_some(&text), false))?;
         format_and_mount(nodes.get(user)?, args, self.is_new).inspect_err(|_| {
             // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
             let is_idle = |node: &Node| {
                 let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
                 state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
             };
-            roll_back(nodes, name, self.is_new && nodes.sessions.iter().all(is_idle));
+            roll_back(nodes, name, None, self.is_new && nodes.sessions.iter().all(is_idle));
         })?;
         nodes
             .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
@@ -144,17 +156,26 @@ fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
     Ok(())
 }
 
-/// Undoes the creation. An unreachable node keeps its intent record, from which the same command resumes.
-fn roll_back(nodes: &Nodes, name: &str, data: bool) {
-    let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
-    match removed {
-        Ok(_) => {
-            nodes.remove_entry(name);
-            notice("Rolled back; the volume was not created.");
-        }
-        Err(why) => {
-            Errors::from(why).messages().iter().for_each(|why| notice(&format!("rollback failed: {why}")));
-            notice(UNFINISHED);
-        }
+/// Undoes the creation. A node that cannot do that keeps its intent record, from which the same command resumes.
+/// With the `text` of a volume that never had data, a node that was lost deletes it when it returns.
+fn roll_back(nodes: &Nodes, name: &str, text: Option<&str>, data: bool) {
+    let results = nodes.results::<()>(&Task::Remove { name: name.to_owned(), data });
+    let failed = Vec::from_iter(results.into_iter().filter_map(|(node, result)| Some((node, result.err()?))));
+    // Then the others have forgotten the volume, and no later command could delete it there.
+    let are_lost =
+        failed.len() < nodes.sessions.len() && failed.iter().all(|(_, why)| why.is::<Unreachable>());
+    let lost: BTreeSet<String> = failed.iter().map(|(node, _)| node.clone()).collect();
+    let postpone = |text| {
+        pending::store(nodes, &format!("delete {name}"), deletion_of_unfinished(name, text)?, lost.clone())
+    };
+    if failed.is_empty() {
+        nodes.remove_entry(name);
+    } else if are_lost && text.is_some_and(|text| postpone(text).is_ok()) {
+        report_pending(&lost);
+    } else {
+        let reasons: Errors = failed.into_iter().map(|(_, why)| why).collect();
+        reasons.messages().iter().for_each(|why| notice(&format!("rollback failed: {why}")));
+        return notice(UNFINISHED);
     }
+    notice("Rolled back; the volume was not created.");
 }
