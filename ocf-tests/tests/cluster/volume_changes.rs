@@ -321,13 +321,12 @@ fn an_unfinished_volume_is_deleted_while_a_node_is_down() {
     succeeds(&lab, "bob", "palisade drbdadm down late && sync");
     // This one loses bob while it runs, and is rolled back.
     hold_drbdadm(&lab, "bob");
-    let words =
-        ["palisade", "volume", "create", "cut", "--size=8M", "--on=alice,bob", "--tiebreaker=charlie"];
-    let running = lab.begin("alice", &words).unwrap();
-    shows(&lab, "bob", "ls /var/lib/volumes && sync", "cut");
-    lab.power_cut("bob").unwrap();
-    let errors = String::from_utf8(running.wait_with_output().unwrap().stderr).unwrap();
-    assert!(errors.contains("Rolled back"), "{errors}");
+    let command = "palisade volume create cut --size 8M --on alice,bob --tiebreaker charlie";
+    std::thread::scope(|scope| {
+        scope.spawn(|| fails(&lab, "alice", command, &["Rolled back"]));
+        shows(&lab, "bob", "ls /var/lib/volumes && sync", "cut");
+        lab.power_cut("bob").unwrap();
+    });
     succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
     succeeds(&lab, "alice", "palisade volume delete late --yes && palisade volume delete early --yes");
     power_on(&lab, "bob");
