@@ -9,6 +9,7 @@ use crate::change::Change;
 use crate::job::Job;
 use crate::node::Node;
 use crate::record::Version;
+use crate::volume::Volume;
 use crate::{Draft, Kind, Record};
 
 /// Adds to a transaction what `theirs` has changed.
@@ -25,7 +26,8 @@ pub fn merge(draft: &mut Draft<'_>, theirs: &Record) {
             Some(own) if !theirs.position.seen.has(own.modified) => {
                 let united = unite(key, &own.value, &other.value, Node::unite)
                     .or_else(|| unite(key, &own.value, &other.value, Change::unite))
-                    .or_else(|| unite(key, &own.value, &other.value, Job::unite));
+                    .or_else(|| unite(key, &own.value, &other.value, Job::unite))
+                    .or_else(|| unite(key, &own.value, &other.value, Volume::unite));
                 draft.put_value(key.clone(), united.unwrap_or_else(|| own.value.clone()));
             }
             _ => drop(draft.transaction.writes.insert(key.clone(), Some(other.clone()))),
@@ -57,6 +59,7 @@ mod tests {
 
     use super::*;
     use crate::change::{self, Progress};
+    use crate::volume::{self, Edit, Policy, Update};
 
     /// A record, and the events that have reached it by any path.
     #[derive(Clone, Default)]
@@ -70,6 +73,28 @@ mod tests {
     fn waiting(record: &Record) -> BTreeSet<(String, String)> {
         let of = |change: Change| change.nodes.into_iter().map(move |node| (change.id.clone(), node));
         record.list().flat_map(of).collect()
+    }
+
+    #[test]
+    fn a_dropped_policy_is_a_conflict_until_one_is_set() {
+        let edit = |record: &mut Record, writer, counter, edit| {
+            let update = Update { name: "web".into(), among: ["a".into()].into(), edit };
+            record.update(Version { writer, counter }, |draft| volume::update(draft, &update)).unwrap();
+        };
+        let policy = |replicas| Edit::Policy(Some(Policy { replicas, ..Policy::default() }));
+        let has_conflict = |record: &Record| volume::named(record, "web")[0].policy_conflict;
+        let web = Volume { name: "web".into(), nodes: ["a".into()].into(), ..Volume::default() };
+        for (replicas, expected) in [(2, false), (3, true)] {
+            let mut ours = Record::default();
+            edit(&mut ours, 1, 1, Edit::Create(web.clone()));
+            let mut theirs = ours.clone();
+            edit(&mut ours, 1, 2, policy(2));
+            edit(&mut theirs, 2, 2, policy(replicas));
+            ours.update(Version { writer: 1, counter: 3 }, |draft| merge(draft, &theirs));
+            assert_eq!(has_conflict(&ours), expected);
+            edit(&mut ours, 1, 4, policy(2));
+            assert!(!has_conflict(&ours));
+        }
     }
 
     proptest! {

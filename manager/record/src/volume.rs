@@ -28,6 +28,9 @@ pub struct Volume {
     pub clients: BTreeSet<String>,
     /// Null if the administrator chooses its nodes.
     pub policy: Option<Policy>,
+    /// Two epochs had different policies, and nobody has set one since.
+    #[serde(default)]
+    pub policy_conflict: bool,
     /// An automatic rebuild has begun, and has not succeeded yet.
     pub rebuilding: bool,
     /// The disks of the replicas that a rebuild has dropped. They stay until it has succeeded.
@@ -60,6 +63,14 @@ pub struct Policy {
     pub network: Option<String>,
     /// After how many seconds a lost node is replaced. Null means never.
     pub rebuild_after: Option<u64>,
+}
+
+impl Volume {
+    /// Combines the entries that two epochs have changed. Neither tells which field that was, so the administrator decides.
+    pub(crate) fn unite(self, other: &Self) -> Self {
+        let policy_conflict = self.policy_conflict || other.policy_conflict || self.policy != other.policy;
+        Self { policy_conflict, ..self }
+    }
 }
 
 impl Kind for Volume {
@@ -162,7 +173,9 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
         (Edit::Nodes(nodes), Some(old)) => Volume { clients: &old.clients & &nodes, nodes, ..old },
         (Edit::Client(node, true), Some(old)) => Volume { clients: &old.clients | &[node].into(), ..old },
         (Edit::Client(node, false), Some(old)) => Volume { clients: &old.clients - &[node].into(), ..old },
-        (Edit::Policy(policy), Some(old)) => Volume { policy, rebuilding: false, ..old },
+        (Edit::Policy(policy), Some(old)) => {
+            Volume { policy, policy_conflict: false, rebuilding: false, ..old }
+        }
         (Edit::OldDisks(old_disks), Some(old)) => Volume { old_disks, ..old },
         (Edit::Rename(name), Some(old)) => Volume { name, ..old },
     };

@@ -13,7 +13,7 @@ use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::{candidates, stale_disk};
 
 pub fn problems(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
-    [unmet(volumes, views), failed_rebuilds(volumes), old_disks(volumes)].concat()
+    [unmet(volumes, views), conflicts(volumes), failed_rebuilds(volumes), old_disks(volumes)].concat()
 }
 
 fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
@@ -48,6 +48,29 @@ fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
         })
     };
     volumes.iter().filter_map(of).collect()
+}
+
+fn conflicts(volumes: &[Volume]) -> Vec<Problem> {
+    let of = |Volume { name, policy, .. }: &Volume| {
+        let option =
+            policy.as_ref().map_or("--off".to_owned(), |policy| format!("--replicas {}", policy.replicas));
+        let text = format!(
+            "The two sides of a partition had different policies for {name}, and one was dropped. 'palisade volume policy {name}' shows the other; confirm or change it."
+        );
+        let remedy = format!("palisade volume policy {name} {option}");
+        problem(
+            Level::Weak,
+            name,
+            "conflicting policies; set one with 'palisade volume policy'",
+            text,
+            vec![remedy],
+        )
+    };
+    volumes
+        .iter()
+        .filter(|one| one.policy_conflict && one.nodes.iter().any(|node| is_local(node)))
+        .map(of)
+        .collect()
 }
 
 fn old_disks(volumes: &[Volume]) -> Vec<Problem> {
