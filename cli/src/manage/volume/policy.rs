@@ -1,5 +1,6 @@
 //! `palisade volume policy`.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -98,8 +99,19 @@ fn store(args: &Args) -> Result<Option<Policy>> {
     };
     let policy = (!args.off).then(changed).transpose()?;
     view.edit_entry(Edit::Policy(policy.clone()))?;
-    if policy.as_ref().is_some_and(|policy| policy.replicas > view.layout.main_site().replicas().count()) {
-        notice(&format!("It has fewer replicas than that, until 'palisade volume rebuild {name}' has run."));
+    let count = view.layout.main_site().replicas().count();
+    match policy.as_ref().map(|policy| count.cmp(&policy.replicas)) {
+        Some(Ordering::Less) => {
+            notice(&format!(
+                "It has fewer replicas than that, until 'palisade volume rebuild {name}' has run."
+            ));
+        }
+        Some(Ordering::Greater) => {
+            notice(&format!(
+                "It keeps its {count} replicas; remove one with 'palisade volume remove-replica {name} NODE'."
+            ));
+        }
+        Some(Ordering::Equal) | None => {}
     }
     Ok(policy)
 }

@@ -134,6 +134,13 @@ impl Planner<'_> {
             if wanted.network.is_some() && wanted.network != old.network {
                 self.refuse("its nodes cannot move to another network");
             }
+            if old.nodes.len() > replicas {
+                self.note(&format!(
+                    "keeping its {} replicas; choose one to remove with 'palisade volume remove-replica {} NODE'",
+                    old.nodes.len(),
+                    self.name
+                ));
+            }
             let is_short = (1..replicas).contains(&wanted.nodes.len());
             if is_short
                 || wanted.pool.is_some() && wanted.pool != old.pool

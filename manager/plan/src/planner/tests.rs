@@ -136,3 +136,13 @@ fn the_last_node_that_runs_backups_is_not_removed() {
     );
     assert_eq!(lines(&moved, &only_on_a, Extras::Keep), ["+ db: replica d"]);
 }
+
+#[test]
+fn replicas_beyond_the_policy_are_named() {
+    let wanted = Definition::parse("version = 1\nvolumes.db = { size = '1G', replicas = 2 }").unwrap();
+    for (nodes, expected) in [(&["a", "b"][..], false), (&["a", "b", "d"], true)] {
+        let observed = observed(|found| found.volume.nodes = nodes.iter().map(|&node| node.into()).collect());
+        let notes = plan(&wanted, &observed, Extras::Keep).unwrap().notes;
+        assert_eq!(notes.iter().any(|note| note.contains("volume remove-replica db")), expected, "{notes:?}");
+    }
+}
