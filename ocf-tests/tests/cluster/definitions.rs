@@ -113,14 +113,9 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
             "echo \"version = 1\nvolumes.pair = {{ size = '8M', nodes = {nodes} }}\" | palisade apply - --prune --confirm pair"
         )
     };
-    succeeds(&lab, "bob", &format!("{} && palisade snapshots create pair rare", pair("['bob', 'charlie']")));
-    succeeds(&lab, "charlie", "rm /var/lib/volumes/pair.rare");
-    fails(&lab, "bob", &pair("['dave', 'charlie']"), &["palisade volume remove-replica pair bob --force"]);
-    succeeds(
-        &lab,
-        "bob",
-        &format!("palisade snapshots delete pair rare --yes && {}", pair("['dave', 'charlie']")),
-    );
+    succeeds(&lab, "bob", &format!("{} && palisade snapshots create pair old", pair("['bob', 'charlie']")));
+    succeeds(&lab, "bob", &pair("['dave', 'charlie']"));
+    succeeds(&lab, "dave", "test -e /var/lib/volumes/pair.old");
     succeeds(&lab, "dave", "grep 'quorum off' /etc/drbd.d/pair.res");
     assert!(succeeds(&lab, "alice", "palisade export").contains("[volumes.pair]"));
 

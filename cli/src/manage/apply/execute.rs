@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use palisade_os::Deadline;
 use palisade_plan::definition::{Definition, Options, Role, Schedule, Service, Volume};
 use palisade_plan::observed::{Found, Observed, Resource, Work};
@@ -49,6 +49,12 @@ impl Executor<'_> {
     fn step(&self, step: &Step, plan: &[Step]) -> Result<()> {
         let (name, via) = (step.name.clone(), self.nodes(&step.name));
         let options = |schedule: Option<Schedule>| schedule.map(Into::into).unwrap_or_default();
+        let leavers = || {
+            plan.iter().filter_map(|other| match other.action {
+                Action::Remove(Part::Node(_, role)) if other.name == step.name => Some(role),
+                _ => None,
+            })
+        };
         match step.action.clone() {
             Action::Create(volume, service) => {
                 BEGUN.remove(&name)?;
@@ -64,14 +70,13 @@ impl Executor<'_> {
             Action::Set(_, new) => set::run(&self.setting(&name, &new)),
             Action::AddNode(node, role, place) => add_replica::run(&add_replica::Args {
                 is_swap: self.wanted.volumes.get(&name).is_some_and(|volume| volume.members().count() == 2)
-                    && plan.iter().any(|other| {
-                        other.name == name && matches!(other.action, Action::Remove(Part::Node(..)))
-                    }),
+                    && leavers().next().is_some(),
+                // A leaving replica takes its snapshots with it.
+                with_snapshots: role == Role::Replica && leavers().any(|role| role == Role::Replica),
                 name,
                 node,
                 tiebreaker: role == Role::Tiebreaker,
                 is_async: role == Role::Async,
-                with_snapshots: false,
                 network: input::network(place.network.as_deref())?,
                 pool: place.pool,
                 via,
@@ -106,16 +111,9 @@ impl Executor<'_> {
                 delete::run(&delete::Args { name, yes: true, on, id: None, unless_held: false })
             }
             Action::Remove(Part::Node(node, _)) => {
-                let hint = anyhow!(
-                    "the --force of 'apply' is only for options; to force this step, run 'palisade volume remove-replica {name} {node} --force'"
-                );
-                remove_replica::run(&remove_replica::Args { name, node, force: false, via }).map_err(|why| {
-                    if format!("{why:#}").contains("--force") {
-                        Errors::from(why).and(hint).into()
-                    } else {
-                        why
-                    }
-                })
+                // Its errors advise --force, which is not that of `apply`.
+                let command = format!("palisade volume remove-replica {name} {node}");
+                remove_replica::run(&remove_replica::Args { name, node, force: false, via }).context(command)
             }
             Action::Remove(Part::Service) => {
                 service::delete::run(&service::delete::Args { name, delete_volume: None })
