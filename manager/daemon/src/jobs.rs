@@ -1,11 +1,12 @@
 //! Observes this node's jobs, commits what [`palisade_plan::jobs`] decides, and starts their processes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
-use std::process::Stdio;
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use palisade_api::journal;
 use palisade_plan::jobs::{self, Observed};
 use palisade_record::job::{self, Attempt, Job, Resume, Ticket};
@@ -110,10 +111,11 @@ fn start(manager: &Manager, job: &Job) -> io::Result<Child> {
     if let Resume::Here(directory) = &job.resume {
         command.current_dir(if std::fs::exists(directory)? { directory } else { "/" });
     }
-    if let Some(secret) = &job.input {
-        let (reader, mut writer) = io::pipe()?;
-        writer.write_all(secret.as_bytes())?;
-        command.stdin(Stdio::from(reader));
+    if let Some(text) = &job.input {
+        // It may not fit into a pipe, and a command must never read only a part of it.
+        let input = std::fs::File::from(memfd_create("input", MFdFlags::MFD_CLOEXEC)?);
+        input.write_all_at(text.as_bytes(), 0)?;
+        command.stdin(input);
     }
     command.spawn()
 }

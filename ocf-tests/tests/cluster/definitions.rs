@@ -119,6 +119,28 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(&lab, "dave", "grep 'quorum off' /etc/drbd.d/pair.res");
     assert!(succeeds(&lab, "alice", "palisade export").contains("[volumes.pair]"));
 
+    // The manager finishes a killed command from the text that it has read, which is too long for a pipe. A volume that needed
+    // no step keeps a later change.
+    let volume = |name| format!("volumes.{name} = {{ size = '8M', nodes = ['dave', 'charlie'] }}\n");
+    write(&format!(
+        "version = 1\n{}{}",
+        "# comment\n".repeat(10_000),
+        ["one", "pair", "two"].map(volume).concat()
+    ));
+    let kill = "until grep -qF '[2/' /tmp/said; do kill -0 $! || exit; done; kill -KILL $!";
+    succeeds(&lab, "dave", &format!("{APPLY} >/tmp/said 2>&1 & {kill}; echo version = 1 >/root/file"));
+    succeeds(&lab, "dave", "palisade volume grow pair 12M");
+    succeeds(
+        &lab,
+        "alice",
+        "palisade job wait $(palisade job list --all | awk '/config apply/ { id = $1 } END { print id }')",
+    );
+    succeeds(
+        &lab,
+        "charlie",
+        "palisade volume show one && palisade volume show two && grep 'size 12M' /etc/drbd.d/pair.res",
+    );
+
     succeeds(&lab, "dave", "systemctl stop ssh palisade-manager");
     interrupt(&lab, "alice", &recover, "connecting the nodes");
     // As on another replica, which has only the record of the restore.

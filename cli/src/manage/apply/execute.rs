@@ -13,7 +13,7 @@ use crate::manage::backup::{repository, setup};
 use crate::manage::errors::Errors;
 use crate::manage::remote::node::intent::Store;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node};
-use crate::manage::remote::operation;
+use crate::manage::remote::{attempt, operation};
 use crate::manage::service::owner::Owner;
 use crate::manage::volume::snapshot::schedule;
 use crate::manage::volume::{self, add_replica, create, delete, grow, policy, rebuild, remove_replica, set};
@@ -35,6 +35,7 @@ impl Executor<'_> {
     /// Stops at the first step that fails.
     pub fn run(&self, steps: &[Step]) -> Result<()> {
         for (step, number) in steps.iter().zip(1..) {
+            attempt::check_cancelled()?;
             notice(&format!("[{number}/{}] {step}", steps.len()));
             operation::end(self.step(step, steps)).map_err(|why| {
                 Errors::from(why).and(anyhow!(

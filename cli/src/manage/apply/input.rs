@@ -18,13 +18,15 @@ use crate::manage::volume::set;
 
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-pub fn read(path: &Path) -> Result<Definition> {
+/// Returns the definition, and its text.
+pub fn read(path: &Path) -> Result<(Definition, String)> {
     let (origin, text) = if path == Path::new("-") {
         ("standard input".to_owned(), standard_input())
     } else {
         (path.display().to_string(), text::read_text(path, FILE_BYTES_MAX).map_err(Into::into))
     };
-    checked(text.and_then(|text| Ok(Definition::parse(&text)?)).context(origin)?)
+    let (definition, text) = text.and_then(|text| Ok((Definition::parse(&text)?, text))).context(origin)?;
+    Ok((checked(definition)?, text))
 }
 
 /// Without a timeout, because `palisade config export` may be waiting for a node.

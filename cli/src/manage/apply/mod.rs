@@ -22,17 +22,18 @@ use anyhow::{Result, ensure};
 use palisade_plan::definition::Definition;
 use palisade_plan::observed::Observed;
 use palisade_plan::planner::{self, Extras, Plan};
-use palisade_plan::step::Action;
+use palisade_plan::step::{Action, Step};
 
 use super::errors::Errors;
+use super::remote::attempt::{self, Script};
 use super::{confirmed, exit_status, notice};
 use crate::output::print;
 use execute::Executor;
 
 /// Create and change volumes and services so that they match a file
 ///
-/// Prints the differences and checks them before it changes anything. Nothing is removed without --prune. If the command
-/// is interrupted, repeat it to continue. 'palisade config export' writes such a file.
+/// Prints the differences and checks them before it changes anything. Nothing is removed without --prune. The changes
+/// are a job, which the manager resumes if the command is killed. 'palisade config export' writes such a file.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The definition in TOML, or '-' for standard input
@@ -50,6 +51,32 @@ pub struct Args {
     /// Set options even if lint warns about them, as 'palisade volume set --force' does
     #[arg(long)]
     force: bool,
+    /// Change only these volumes and their services; a resumed job keeps to its plan this way
+    #[arg(long, hide = true, value_name = "NAME")]
+    only: Vec<String>,
+}
+
+impl Args {
+    fn covers(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|one| one == name)
+    }
+
+    fn observe(&self, wanted: &Definition) -> Result<Observed> {
+        let mut observed = observe::cluster(wanted, "apply")?;
+        observed.retain(|name, _| self.covers(name));
+        Ok(observed)
+    }
+
+    /// The same work for the manager. `text` goes with it, because the file may have changed by then.
+    fn script(&self, text: String, steps: &[Step], losers: &BTreeSet<&str>) -> Script {
+        let volumes: BTreeSet<String> = steps.iter().map(|step| step.name.clone()).collect();
+        let flags = [(self.prune, "--prune"), (self.force, "--force")];
+        let flags = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
+        let args = ["config", "apply", "-"].into_iter().chain(flags).map(str::to_owned);
+        let args = args.chain(volumes.iter().map(|name| format!("--only={name}")));
+        let args = args.chain(losers.iter().map(|name| format!("--confirm={name}"))).collect();
+        Script { command: format!("config apply {}", self.file.display()), args, input: text, volumes }
+    }
 }
 
 /// Runs the command, and returns its exit status.
@@ -58,9 +85,11 @@ pub fn run(args: &Args) -> i32 {
 }
 
 fn apply(args: &Args) -> Result<()> {
-    let wanted = input::read(&args.file)?;
+    let (mut wanted, text) = input::read(&args.file)?;
+    wanted.volumes.retain(|name, _| args.covers(name));
+    wanted.services.retain(|name, _| args.covers(name));
     let extras = if args.prune { Extras::Remove } else { Extras::Keep };
-    let observed = observe::cluster(&wanted, "apply")?;
+    let observed = args.observe(&wanted)?;
     let planned = plan(&wanted, &observed, extras)?;
     planned.notes.iter().for_each(|note| notice(note));
     planned.steps.iter().for_each(|step| print(&format!("{step}\n")));
@@ -75,14 +104,15 @@ fn apply(args: &Args) -> Result<()> {
     let removals = planned.steps.iter().filter(|step| matches!(step.action, Action::Remove(_)));
     let losers: BTreeSet<&str> = removals.map(|step| step.name.as_str()).collect();
     if !losers.iter().all(|name| args.confirm.iter().any(|confirmed| confirmed == name)) {
-        let names = Vec::from_iter(losers).join(",");
+        let names = Vec::from_iter(losers.iter().copied()).join(",");
         let may_ask = args.confirm.is_empty() && std::io::stdin().is_terminal();
         ensure!(may_ask, "nothing was changed; to remove what is marked with '-', use --confirm {names}");
         let question = format!("This removes what is marked with '-'. Type '{names}' to confirm");
         ensure!(confirmed(&question, &names), "aborted; nothing was changed");
-        let now = plan(&wanted, &observe::cluster(&wanted, "apply")?, extras)?;
+        let now = plan(&wanted, &args.observe(&wanted)?, extras)?;
         ensure!(now.steps == planned.steps, "the cluster has changed meanwhile; repeat the command");
     }
+    attempt::resume_here_as(args.script(text, &planned.steps, &losers));
     executor.run(&planned.steps)
 }
 

@@ -3,6 +3,7 @@
 //! A manager starts the attempts of API requests, and all later ones. The first attempt of a command runs in its user's
 //! process, which has the terminal and the ssh agent. It becomes a job with its first claim.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -25,7 +26,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 
 static CURRENT: OnceLock<Current> = OnceLock::new();
-static RESUME: OnceLock<Resume> = OnceLock::new();
+static RESUME: OnceLock<Continuation> = OnceLock::new();
 static HAS_CLAIMED: AtomicBool = AtomicBool::new(false);
 static HAS_GIVEN_UP: AtomicBool = AtomicBool::new(false);
 static IS_CANCELLED: AtomicBool = AtomicBool::new(false);
@@ -36,6 +37,23 @@ struct Current {
     ticket: Ticket,
     journal: Journal,
     is_unattended: bool,
+}
+
+/// How the managers repeat this command.
+struct Continuation {
+    resume: Resume,
+    /// `None` stands for the command line as it was typed.
+    script: Option<Script>,
+}
+
+/// A command of several steps, in a form that needs neither a terminal nor the files that it has read.
+pub struct Script {
+    /// As the job shows it.
+    pub command: String,
+    pub args: Vec<String>,
+    pub input: String,
+    /// Those of all steps.
+    pub volumes: BTreeSet<String>,
 }
 
 /// The error of long work whose job was cancelled.
@@ -83,12 +101,21 @@ pub fn begin() -> Result<()> {
 
 /// Declares that the command can be repeated on any node of its volume.
 pub fn resume_anywhere() {
-    let _ = RESUME.set(Resume::Anywhere);
+    let _ = RESUME.set(Continuation { resume: Resume::Anywhere, script: None });
 }
 
 /// Declares that the command can be repeated on this node.
 pub fn resume_here() {
-    let _ = RESUME.set(Resume::Here(std::env::current_dir().unwrap_or_default().display().to_string()));
+    let _ = RESUME.set(Continuation { resume: here(), script: None });
+}
+
+/// Declares that the command continues on this node as another one.
+pub fn resume_here_as(script: Script) {
+    let _ = RESUME.set(Continuation { resume: here(), script: Some(script) });
+}
+
+fn here() -> Resume {
+    Resume::Here(std::env::current_dir().unwrap_or_default().display().to_string())
 }
 
 pub fn ticket() -> Option<Ticket> {
@@ -117,9 +144,9 @@ pub fn claimed(operation: &Operation) {
     }
 }
 
-fn register(operation: &Operation, resume: &Resume) -> Result<()> {
+fn register(operation: &Operation, Continuation { resume, script }: &Continuation) -> Result<()> {
     let args: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
-    let job = Job {
+    let mut job = Job {
         status: Status {
             command: operation.command.clone(),
             volumes: operation.volumes.clone(),
@@ -136,6 +163,11 @@ fn register(operation: &Operation, resume: &Resume) -> Result<()> {
         args,
         ..Job::default()
     };
+    if let Some(Script { command, args, input, volumes }) = script {
+        (job.status.command, job.args) = (command.clone(), args.clone());
+        // Any option may be in a later step.
+        (job.input, job.planned, job.scope) = (Some(input.clone()), volumes.clone(), Scope::Options);
+    }
     let journal = Journal::lock(&journal::path(&palisade_api::directory(), &job.ticket()))?;
     // First, because a request that times out may still take effect.
     let current = CURRENT.get_or_init(|| Current { ticket: job.ticket(), journal, is_unattended: false });
