@@ -66,7 +66,7 @@ WANTS := $(ROOT)/lib/systemd/system/multi-user.target.wants
 AGENT_PAGES := agents.md fencing.md notify.md snapshot.md
 FIREWALL_SERVICES := $(notdir $(wildcard packaging/firewalld/*))
 UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules 99-palisade-scheduler.rules)
-LINTERS := $(addprefix lint-,format shell python alerts docs dependencies)
+LINTERS := $(addprefix lint-,format imports shell python alerts docs dependencies)
 
 # One program under the names of its handlers, and in compat/ once more for the compatibility package.
 handlers = for name in $(2); do \
@@ -314,7 +314,7 @@ lint-format:
 lint-shell:
 	shellcheck $$(git ls-files | xargs awk 'FNR == 1 && /^#!\/bin\/(ba)?sh/ { print FILENAME }')
 
-lint-python lint-dependencies:
+lint-imports lint-python lint-dependencies:
 	packaging/$@
 
 lint-alerts:

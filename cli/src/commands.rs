@@ -5,15 +5,18 @@ use palisade_conf::{Config, FileSource, HostView};
 use palisade_os::program;
 
 use crate::drbd_tools::{adm, client};
-use crate::inspect::problem::{self, Problem};
-use crate::inspect::status::show;
-use crate::inspect::{doctor, explain, fence, lint, metrics, report, status, top, watch};
+use crate::inspect::interrupted::interrupted_commands;
+use crate::inspect::status::{self, show};
+use crate::inspect::{doctor, explain, fence, lint, metrics, report, top, watch};
 use crate::manage::{
-    apply, backup, cluster, dry_run, example, exit_status, handlers, manager, node, scrub, service,
-    split_brain, tls, upgrade, upgrade_engine, view, volume,
+    apply, backup, cluster, handlers, manager, node, recover, scrub, service, split_brain, tls, upgrade,
+    upgrade_engine, view, volume,
 };
-use crate::output::{print, suggestion};
-use crate::{EXIT_USAGE, generate, help};
+use crate::output::{EXIT_USAGE, print, suggestion};
+use crate::remote::dry_run;
+use crate::remote::outcome::exit_status;
+use crate::serve::serve;
+use crate::{example, generate, help};
 
 /// Replicate block devices between servers, so that data survives the loss of one
 ///
@@ -48,7 +51,12 @@ enum Command {
     /// Keep and restore earlier states of a volume, on its replicas
     #[command(subcommand)]
     Snapshots(Snapshots),
-    Backup(backup::Args),
+    /// Back up volumes incrementally to a directory, over SFTP or to S3
+    ///
+    /// The backups are encrypted and deduplicated in a restic repository. They are read on a Secondary where possible, while
+    /// the volume stays in use.
+    #[command(subcommand)]
+    Backup(Backup),
     Status(status::Args),
     Explain(explain::Args),
     Doctor(doctor::Args),
@@ -58,7 +66,12 @@ enum Command {
     /// Export, apply and check the configuration, and show its history
     #[command(subcommand)]
     Config(Configuration),
-    Job(manager::job::Args),
+    /// List, follow and cancel the work that runs on any node
+    ///
+    /// Commands that create, copy or move data are jobs, and so are API requests and automatic rebuilds. The managers resume a job
+    /// that loses its terminal, its process or its node. Ctrl-C stops it.
+    #[command(subcommand)]
+    Job(Job),
     Upgrade(upgrade::Args),
     Client(client::Args),
     #[command(flatten)]
@@ -115,6 +128,9 @@ enum Volume {
     Show(show::Volume),
     #[command(flatten)]
     Repair(Repair),
+    /// Execute requests from another node, read from standard input
+    #[command(hide = true)]
+    Serve,
 }
 
 #[derive(Debug, Subcommand)]
@@ -132,11 +148,31 @@ enum Snapshots {
 }
 
 #[derive(Debug, Subcommand)]
+enum Backup {
+    #[command(flatten)]
+    Manage(backup::Command),
+    Recover(recover::Args),
+}
+
+#[derive(Debug, Subcommand)]
 enum Monitor {
     Top(top::Args),
     Watch(watch::Args),
     Metrics(metrics::Args),
     Notify(handlers::Notify),
+}
+
+#[derive(Debug, Subcommand)]
+enum Job {
+    #[command(flatten)]
+    Manage(manager::job::Command),
+    /// Print what is wrong with the arguments of a command, and run nothing; the manager calls this for each request
+    #[command(hide = true)]
+    Check {
+        /// The command, without 'palisade'
+        #[arg(last = true)]
+        words: Vec<String>,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -154,7 +190,7 @@ pub fn describe() -> clap::Command {
         let hint = format!("Run 'palisade {name} help' for its commands.");
         clap::Command::new(name).about(about).after_help(hint).disable_help_flag(true)
     };
-    let palisade = Cli::command().subcommands(generate::texts::TOOLS.iter().map(tool));
+    let palisade = Cli::command().subcommands(help::texts::TOOLS.iter().map(tool));
     let with_option = |all, path: &&str| help::edit(all, path, |command| command.arg(dry_run::option()));
     help::arrange(dry_run::COMMANDS.iter().fold(palisade, with_option))
 }
@@ -180,6 +216,14 @@ pub fn main(args: &[String]) -> i32 {
     }
 }
 
+/// In one line, and without the usage text.
+fn syntax_error(words: &[String]) -> Option<String> {
+    let words = std::iter::once("palisade").chain(words.iter().map(String::as_str));
+    let text = describe().try_get_matches_from(words).err()?.to_string();
+    let cause = text.trim_start_matches("error:").split("\n\n").next()?;
+    Some(Vec::from_iter(cause.split_whitespace()).join(" "))
+}
+
 fn run(command: Command) -> i32 {
     match command {
         Command::Cluster(Cluster::Manage(command)) => cluster::run(&command),
@@ -194,6 +238,7 @@ fn run(command: Command) -> i32 {
         Command::Manager(args) => manager::run(&args),
         Command::Service(args) => service::run(&args),
         Command::Volume(Volume::Manage(command)) => volume::run(&command),
+        Command::Volume(Volume::Serve) => exit_status("volume", serve(std::io::stdin(), std::io::stdout())),
         Command::Volume(Volume::Show(args)) => exit_status("volume", args.run()),
         Command::Volume(Volume::Repair(repair)) | Command::Alias(Alias::Repair(repair)) => match repair {
             Repair::Scrub(args) => scrub::run(&args),
@@ -205,7 +250,8 @@ fn run(command: Command) -> i32 {
         Command::Snapshots(Snapshots::View(args)) | Command::Alias(Alias::View(args)) => view::run(&args),
         Command::Snapshots(Snapshots::Resync(args)) => handlers::exec_program(program::SNAPSHOT, &args.words),
         Command::Alias(Alias::Snapshot(args)) => handlers::exec_snapshot_alias(&args.words),
-        Command::Backup(args) => backup::run(&args),
+        Command::Backup(Backup::Manage(command)) => backup::run(&command),
+        Command::Backup(Backup::Recover(args)) => backup::as_root(|| recover::run(&args)),
         Command::Status(args) => status::run(&args),
         Command::Explain(args) => explain::run(&args, resources_here(), interrupted_commands()),
         Command::Doctor(args) => doctor::run(&args),
@@ -222,11 +268,15 @@ fn run(command: Command) -> i32 {
             Configuration::Lint(args) => lint::run(&args),
             Configuration::Example(args) => example::run(&args),
         },
-        Command::Job(args) => manager::job::run(&args),
+        Command::Job(Job::Manage(command)) => manager::job::run(&command),
+        Command::Job(Job::Check { words }) => {
+            print(&syntax_error(&words).unwrap_or_default());
+            0
+        }
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Alias(Alias::UpgradeEngine(args)) => upgrade_engine::run(&args),
         Command::Client(args) => client::run(&args),
-        Command::Generate(args) => generate::run(&args),
+        Command::Generate(args) => generate::run(&args, describe()),
     }
 }
 
@@ -276,20 +326,6 @@ fn resources_here() -> anyhow::Result<Vec<HostView>> {
     let config = Config::load(&file, &FileSource).map_err(|why| anyhow::anyhow!(why.with_cause()))?;
     let host = adm::this_host();
     Ok(config.resources().iter().filter_map(|resource| resource.view_as(&host).ok()).collect())
-}
-
-/// The commands that have to be repeated.
-pub fn interrupted_commands() -> Vec<Problem> {
-    let found = volume::interrupted::interrupted().into_iter();
-    let services = service::interrupted();
-    // The command of a service also finishes that of its volume.
-    let volumes = found.filter(|one| services.iter().all(|service| service.name != one.name));
-    let volumes: Vec<_> = volumes.collect();
-    services
-        .into_iter()
-        .chain(volumes)
-        .map(|one| problem::interrupted(&one.name, one.what, one.remedy))
-        .collect()
 }
 
 #[cfg(test)]

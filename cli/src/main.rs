@@ -1,38 +1,40 @@
 //! The `palisade` program. It also runs as `drbdadm`, `drbdsetup` or `drbdmeta`, chosen by its name or its first argument,
-//! and as `fence_palisade` and `ocf:palisade:access`.
-//!
-//! | module | job |
-//! | --- | --- |
-//! | [`commands`] | the tree of commands |
-//! | [`drbd_tools`] | `drbdadm`, `drbdsetup`, `drbdmeta`, `client` |
-//! | [`manage`] | the commands that change something, and `fence_palisade` |
-//! | [`inspect`] | those that report, such as `status`, `explain` and `doctor` |
-//! | [`generate`] | manual pages and shell completions |
+//! and as `fence_palisade` and `ocf:palisade:access`. `ARCHITECTURE.md` lists its layers.
 
 #[macro_use]
 mod output;
 
+mod cib;
 mod commands;
+mod config;
 mod drbd_tools;
 mod engines;
+mod errors;
+mod example;
 mod generate;
+mod guard;
 mod help;
 mod inspect;
+mod journal;
 mod manage;
+mod node;
 mod progress;
+mod remote;
+mod serve;
+mod storage;
+mod store;
 mod system;
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use drbd_tools::{adm, meta, setup};
+use crate::drbd_tools::{adm, meta, setup};
+use crate::remote::outcome;
 
 /// A tool of this program: its name and what it does with its arguments.
 type Tool = (&'static str, fn(&[String]) -> i32);
 
 const TOOLS: &[Tool] = &[("drbdadm", adm::main), ("drbdsetup", setup::main), ("drbdmeta", meta::main)];
-
-const EXIT_USAGE: i32 = 20;
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os().map(|a| a.to_string_lossy().into_owned());
@@ -42,19 +44,19 @@ fn main() -> ExitCode {
     if let Some((_, run)) = tool(&called) {
         return exit(run(&args));
     }
-    if called == manage::fence_agent::NAME {
+    if called == cib::FENCE_AGENT {
         return exit(manage::fence_agent::main(&args));
     }
-    if called == manage::service::access::NAME {
+    if called == cib::ACCESS_AGENT {
         return exit(manage::service::access::main(&args));
     }
-    generate::complete::answer_shell();
+    generate::complete::answer_shell(commands::describe);
     let named = args.first().and_then(|name| tool(name));
     if let Some((_, run)) = named {
         args.remove(0);
         return exit(run(&args));
     }
-    exit(manage::as_attempt(|| commands::main(&args)))
+    exit(outcome::as_attempt(|| commands::main(&args)))
 }
 
 fn tool(name: &str) -> Option<&'static Tool> {

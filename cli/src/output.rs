@@ -98,6 +98,13 @@ pub fn suggestion<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> Strin
     options::closest(word, words).map(|known| format!(" Did you mean '{known}'?")).unwrap_or_default()
 }
 
+pub const EXIT_USAGE: i32 = 20;
+
+/// Names, separated by commas.
+pub fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
+    names.into_iter().map(|name| name.as_ref().to_owned()).collect::<Vec<_>>().join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,9 @@
 #![allow(unsafe_code)]
 
 pub mod minors;
+pub mod namespace;
 pub mod old;
+pub mod reply;
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -147,9 +149,7 @@ pub fn end(resource: &str, command: Command) -> Result<Reply, ClientError> {
 
 /// Whether the process runs; one that only waits to be collected does not.
 fn is_alive(pid: i32) -> bool {
-    let Ok(stat) =
-        std::fs::read_to_string(crate::drbd_tools::client::proc_dir().join(pid.to_string()).join("stat"))
-    else {
+    let Ok(stat) = std::fs::read_to_string(namespace::proc_dir().join(pid.to_string()).join("stat")) else {
         return false;
     };
     let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
@@ -261,7 +261,7 @@ pub fn systemd_escape(name: &str) -> String {
 fn spawn_detached(program: &Path, resource: &str) -> std::io::Result<Child> {
     let mut process = Process::new(program);
     process.arg(resource).current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let machine = crate::drbd_tools::client::machine_namespace();
+    let machine = namespace::machine_namespace();
     // SAFETY: setns and setsid are async-signal-safe and touch no memory of this process.
     unsafe {
         process.pre_exec(move || {

@@ -9,7 +9,7 @@ use nix::sys::socket::{getsockopt, sockopt};
 use palisade_control::{Client, running_resources, socket_path};
 use palisade_os::program::ENGINE;
 
-use crate::drbd_tools::client::proc_dir;
+use crate::engines::namespace::proc_dir;
 
 /// The state was read already, so an engine that does not answer now is not worth a long wait.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,13 +13,13 @@ use palisade_api::call;
 use super::describe;
 use crate::help;
 use crate::inspect::host;
-use crate::manage::remote::catalog;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::Node;
-use crate::manage::service::Service;
-use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::snapshot::local::Task;
+use crate::node::manager;
+use crate::node::overview::Overview;
+use crate::node::service::in_cluster::Service;
+use crate::node::snapshot::Task;
+use crate::remote::catalog;
+use crate::remote::nodes::Node;
+use crate::storage::snapshots::Snapshot;
 
 const VARIABLE: &str = "PALISADE_COMPLETE";
 
@@ -29,9 +29,9 @@ const ZSH_AUTOLOAD: &str = "[[ $funcstack[1] != _palisade ]] || _clap_dynamic_co
 type Names = BTreeSet<String>;
 
 /// Prints the candidates and exits, if a shell has asked for them. Call it before any thread exists.
-pub fn answer_shell() {
+pub fn answer_shell(commands: fn() -> Command) {
     let palisade = || {
-        let with_drbdadm = help::edit(super::palisade(), "drbdadm", |_| describe::drbdadm());
+        let with_drbdadm = help::edit(super::with_handlers(commands()), "drbdadm", |_| describe::drbdadm());
         with_drbdadm.mut_subcommands(|command| with_names(command, &[]))
     };
     CompleteEnv::with_factory(palisade).var(VARIABLE).complete();

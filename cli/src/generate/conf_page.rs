@@ -7,7 +7,7 @@ use palisade_conf::options::{self, Canonical, Class, Kind, OptionSpec};
 
 use super::describe::escaped;
 use super::man::SOURCE;
-use super::texts;
+use crate::help::texts;
 
 const SECTIONS: &[(&str, &[Class])] = &[
     ("global", &[Class::Global]),

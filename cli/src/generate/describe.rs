@@ -6,11 +6,11 @@ use std::fmt::Write as _;
 use clap::{Arg, ArgAction, Command};
 use palisade_conf::options;
 
-use super::texts;
 use crate::drbd_tools::adm::{Group, VERBS as ADM};
 use crate::drbd_tools::args::{Accepts, Takes};
 use crate::drbd_tools::meta::{OPTIONS as META_OPTIONS, VERBS as META, takes as meta_takes};
 use crate::drbd_tools::setup::{VERBS as SETUP, letters};
+use crate::help::texts;
 
 /// An option of a table.
 fn flag(name: &'static str, takes: Takes) -> Arg {

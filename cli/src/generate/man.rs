@@ -7,22 +7,22 @@ use clap::Command;
 use clap_mangen::Man;
 
 use super::describe::{commands_section, escaped};
-use super::{conf_page, texts, write};
-use crate::help::{self, ALIASES, EXAMPLES, PLUMBING};
+use super::{conf_page, write};
+use crate::help::{self, ALIASES, EXAMPLES, PLUMBING, texts};
 use crate::manage::fence_agent;
 
 /// The footer of each page.
 pub const SOURCE: &str = concat!("palisade ", env!("CARGO_PKG_VERSION"));
 
 /// Writes all pages into the `man5` and `man8` subdirectories.
-pub fn write_all(directory: &Path) -> io::Result<()> {
+pub fn write_all(directory: &Path, palisade: Command) -> io::Result<()> {
     let man8 = directory.join("man8");
     for tool in super::tools() {
         let text = head(&tool)? + &commands_section(&tool) + texts::SEE_ALSO;
         write(&man8, &format!("{}.8", tool.get_name()), text.as_bytes())?;
     }
     let unhide = |all, path: &&str| help::edit(all, path, |command| command.hide(false));
-    let palisade = PLUMBING.iter().fold(super::palisade().bin_name("palisade"), unhide);
+    let palisade = PLUMBING.iter().fold(palisade.bin_name("palisade"), unhide);
     let text = head(&palisade)? + &commands_section(&palisade) + &aliases() + &examples() + texts::SEE_ALSO;
     write(&man8, "palisade.8", text.as_bytes())?;
     let mut palisade = palisade.disable_help_subcommand(true);

@@ -1,17 +1,17 @@
 //! `palisade generate`: manual pages and completions of all tools, out of the tables the tools themselves
 //! scan their arguments with. `make install` calls it; nothing of it is kept in the repository.
 
+// `palisade monitor notify` and `palisade snapshots resync` pass their arguments to these programs, unparsed.
+#[path = "../../../notify-handlers/src/args.rs"]
+mod notify_args;
+
+#[path = "../../../snapshot-handlers/src/args.rs"]
+mod snapshot_args;
+
 pub mod complete;
 mod conf_page;
 pub mod describe;
 mod man;
-pub mod texts;
-
-// `palisade monitor notify` and `palisade snapshots resync` pass their arguments to these programs, unparsed.
-#[path = "../../../notify-handlers/src/args.rs"]
-mod notify_args;
-#[path = "../../../snapshot-handlers/src/args.rs"]
-mod snapshot_args;
 
 use std::fs;
 use std::io::Write;
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command, CommandFactory, Parser, ValueEnum};
 use clap_complete::{Generator, Shell};
 
-use crate::help;
+use crate::help::{self, texts};
 use crate::output::Failure;
 
 const EXIT_FAILED: i32 = 1;
@@ -47,11 +47,6 @@ enum Artifact {
     Fish,
 }
 
-/// One sentence about a command.
-pub fn summary(verb: &str) -> &'static str {
-    texts::verb(verb)
-}
-
 /// DRBD's tools as their tables describe them.
 fn tools() -> Vec<Command> {
     vec![
@@ -61,14 +56,15 @@ fn tools() -> Vec<Command> {
     ]
 }
 
-fn palisade() -> Command {
+/// Adds the subcommands that the handlers' own programs parse.
+fn with_handlers(palisade: Command) -> Command {
     let programs = [
         ("monitor notify", "notify", notify_args::Args::command()),
         ("notify", "notify", notify_args::Args::command()),
         ("snapshots resync", "resync", snapshot_args::Args::command()),
         ("snapshot", "snapshot", snapshot_args::Args::command()),
     ];
-    programs.into_iter().fold(crate::commands::describe(), |all, (path, name, program)| {
+    programs.into_iter().fold(palisade, |all, (path, name, program)| {
         help::edit(all, path, |stub| {
             Command::new(name)
                 .about(stub.get_about().cloned().unwrap_or_default())
@@ -80,9 +76,9 @@ fn palisade() -> Command {
 }
 
 /// Writes the files; returns the exit status.
-pub fn run(args: &Args) -> i32 {
+pub fn run(args: &Args, palisade: Command) -> i32 {
     let result = match args.what {
-        Artifact::Man => man::write_all(&args.directory),
+        Artifact::Man => man::write_all(&args.directory, with_handlers(palisade)),
         Artifact::Bash => completions(&args.directory, Shell::Bash, str::to_owned),
         Artifact::Zsh => completions(&args.directory, Shell::Zsh, |name| format!("_{name}")),
         Artifact::Fish => completions(&args.directory, Shell::Fish, |name| format!("{name}.fish")),

@@ -6,22 +6,25 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use palisade_conf::HostView;
+use palisade_control::render::plain;
 use palisade_control::{
-    ConnectionState, DiskState, ResourceStatus, Role, Settings, render::plain, running_resources, tiebreaker,
+    ConnectionState, DiskState, ResourceStatus, Role, Settings, running_resources, tiebreaker,
 };
 use palisade_os::clock::unix_time;
 use palisade_os::error::report;
 use palisade_os::human;
 use serde::Serialize;
 
+use crate::config::is_local;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::guarantee::{self, Missing};
 use crate::inspect::host::{self, boot, devices, exports, files, links, pools, schedules, space};
 use crate::inspect::problem::{self, Level, Problem};
-use crate::inspect::status::{self, forecast::Risk};
-use crate::manage::remote::nodes::is_local;
-use crate::manage::service::{Service, list::Row};
-use crate::manage::volume::leftover;
+use crate::inspect::status;
+use crate::inspect::status::forecast::Risk;
+use crate::inspect::status::service::Row;
+use crate::node::leftover;
+use crate::node::service::in_cluster::Service;
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,6 +18,7 @@ pub mod explain;
 pub mod fence;
 mod guarantee;
 pub mod host;
+pub mod interrupted;
 pub mod lag;
 pub mod lint;
 pub mod metrics;

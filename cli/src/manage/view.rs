@@ -11,11 +11,11 @@ use palisade_control::{
 use palisade_os::{clock, human};
 use serde::Serialize;
 
-use super::volume::size;
-use super::{engine_reply::payload, exit_status};
-use crate::engines;
-use crate::manage::guard;
+use crate::config::size;
+use crate::engines::reply::{call, payload};
 use crate::output::{print, table};
+use crate::remote::outcome::exit_status;
+use crate::{engines, guard};
 
 /// Read a volume as it was at one moment, while it keeps replicating
 ///
@@ -168,10 +168,6 @@ fn list(args: &List) -> Result<()> {
 
 fn entries<T>(resource: &str, all: Vec<T>) -> impl Iterator<Item = Entry<T>> {
     all.into_iter().map(|status| Entry { resource: resource.to_owned(), status })
-}
-
-pub(super) fn call(resource: &str, request: Request) -> Result<Payload> {
-    payload("view", resource, engines::call(resource, request))
 }
 
 fn json(value: &impl Serialize) -> Result<String> {

@@ -6,9 +6,9 @@ use super::exec::{Exec, Invocation};
 use super::objects::Target;
 use super::request::Request;
 use super::{EXIT_FATAL, lines};
+use crate::config::edit;
+use crate::config::layout::PEERS_MAX;
 use crate::drbd_tools::meta;
-use crate::manage::volume::edit;
-use crate::manage::volume::layout::PEERS_MAX;
 use crate::output::Failure;
 
 /// Results of the engine that are an answer, not a reason to look at the disk.

@@ -12,7 +12,7 @@ mod sysfs_tree;
 mod volumes;
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
@@ -22,10 +22,8 @@ use std::process::Command;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
-use crate::output::Failure;
-
-/// Where the real `/proc` is for a client.
-const REAL_PROC: &str = "/run/palisade-client/proc";
+use crate::engines::namespace::REAL_PROC;
+use crate::output::{EXIT_USAGE, Failure};
 
 const VERSION_FILE: &str = "/proc/drbd";
 
@@ -61,7 +59,7 @@ pub fn run(args: &Args) -> i32 {
     if args.serve_sysfs.is_some() || args.serve_volumes {
         return match args.serve_sysfs.as_deref().map_or_else(volumes::serve, sysfs::serve) {
             Ok(()) => 0,
-            Err(e) => Failure::new(crate::EXIT_USAGE, format!("palisade client: {e}.")).report(),
+            Err(e) => Failure::new(EXIT_USAGE, format!("palisade client: {e}.")).report(),
         };
     }
     // Not the lossy texts of the parsed arguments: the program gets its own as they are.
@@ -80,7 +78,7 @@ fn start(mut words: Vec<OsString>, sysfs: bool) -> Failure {
         let text = format!(
             "palisade client: {what} failed: {e}. Mount privileges are required. The command was not run."
         );
-        return Failure::new(crate::EXIT_USAGE, text);
+        return Failure::new(EXIT_USAGE, text);
     }
     let program = words.remove(0);
     // libudev otherwise refuses a device whose directory is not on the kernel's sysfs.
@@ -136,20 +134,4 @@ fn fill(volumes: bool) -> io::Result<()> {
         VERSION_FILE,
         if volumes { volumes::text() } else { crate::drbd_tools::adm::usage::proc_drbd() },
     )
-}
-
-/// The real `/proc`, also for what a client started.
-pub fn proc_dir() -> PathBuf {
-    let seen = Path::new("/proc");
-    if is_client() { PathBuf::from(REAL_PROC) } else { seen.to_owned() }
-}
-
-/// The mount namespace of the machine, if this process runs in that of a client: what outlives the client
-/// belongs there, or it would keep every file system in use that is mounted now.
-pub fn machine_namespace() -> Option<File> {
-    if is_client() { File::open(Path::new(REAL_PROC).join("1/ns/mnt")).ok() } else { None }
-}
-
-fn is_client() -> bool {
-    fs::read_link("/proc/self").is_ok_and(|to| to == Path::new(REAL_PROC).join("self"))
 }

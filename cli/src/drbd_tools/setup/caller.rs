@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use palisade_os::child;
 
+use crate::engines::namespace;
+
 /// The first version that reads `_cstate`.
 const CSTATE_SINCE: u32 = 0x09_20_00;
 const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +23,7 @@ pub fn adapted(text: String) -> String {
 /// Whether a `drbdadm` older than 9.32 started this process.
 fn is_old_drbdadm() -> bool {
     let parent = nix::unistd::getppid().as_raw();
-    let exe = crate::drbd_tools::client::proc_dir().join(parent.to_string()).join("exe");
+    let exe = namespace::proc_dir().join(parent.to_string()).join("exe");
     let is_drbdadm =
         fs::read_link(&exe).is_ok_and(|path| path.file_name().is_some_and(|name| name == "drbdadm"));
     is_drbdadm && version(&exe).is_some_and(|code| code < CSTATE_SINCE)

@@ -17,6 +17,7 @@ use palisade_control::{ClientError, Command, Kernel, NESTED_ENV, Payload, Refusa
 
 use crate::drbd_tools::args::{Scanned, scan};
 use crate::engines;
+use crate::help::texts;
 use crate::output::{Failure, suggestion};
 use crate::progress::Progress;
 pub use query::running;
@@ -109,7 +110,7 @@ fn run(args: &[String]) -> Result<i32, Failure> {
         let verb = args.get(1).and_then(|verb| verb_named(verb));
         let Some(verb) = verb else { return Err(Failure::new(EXIT_USAGE, "unknown command")) };
         let all = engines::kernel_has_resources()?;
-        crate::output::print(&xml_help::of(verb, crate::generate::summary(verb.name), all));
+        crate::output::print(&xml_help::of(verb, texts::verb(verb.name), all));
         return Ok(0);
     }
     // The old order, object before command, is still taken.

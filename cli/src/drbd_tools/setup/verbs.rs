@@ -5,11 +5,11 @@ use palisade_control::{Command, Endpoint, MetaIndex, Options, Refusal, code};
 
 use super::shrink::Shrink;
 use super::{Call, EXIT_USAGE, events, freeze, hand_over, order, query, resource_of_minor, wait};
-use crate::drbd_tools::args::{Accepts, class, flags, optional, switch, value};
-use crate::drbd_tools::args::{FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
+use crate::drbd_tools::args::{
+    Accepts, FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT, class, flags, optional, switch, value,
+};
 use crate::engines::{self, Server, minors};
-use crate::manage::guard;
-use crate::manage::split_brain::merge;
+use crate::guard;
 use crate::output::Failure;
 
 /// Exit status for a state change that was refused.
@@ -277,8 +277,8 @@ fn peer(c: &Call<'_>, make: PeerFn) -> Result<i32, Failure> {
     let peer_node_id = node_id(c.word(1))?;
     let command = make(c, peer_node_id)?;
     // Not an error, so that `drbdadm up` succeeds and the merge can continue.
-    if matches!(command, Command::Connect { .. }) && merge::record::blocks_connection(name, peer_node_id) {
-        eprintln!("{name}: not connecting to node {peer_node_id}: {}.", merge::record::refusal(name));
+    if matches!(command, Command::Connect { .. }) && guard::merge::blocks_connection(name, peer_node_id) {
+        eprintln!("{name}: not connecting to node {peer_node_id}: {}.", guard::merge::refusal(name));
         return Ok(0);
     }
     order(name, name, &command)

@@ -5,7 +5,7 @@ use palisade_control::ResourceStatus;
 
 use super::report::Finding;
 use crate::inspect::host::{boot, devices, exports, leftovers, links, pools, records, services, space};
-use crate::manage::volume::leftover;
+use crate::node::leftover;
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let running: Vec<&ResourceStatus> = running.iter().collect();

@@ -9,7 +9,8 @@ use palisade_control::ResourceStatus;
 use super::configuration::Setup;
 use super::report::Finding;
 use crate::inspect::host;
-use crate::manage::cluster::{local, watchdog};
+use crate::node::cluster as local;
+use crate::node::cluster::watchdog;
 
 /// Where agents are, if `OCF_ROOT` does not name another place.
 const OCF_ROOT: &str = "/usr/lib/ocf";

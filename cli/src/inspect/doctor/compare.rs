@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use super::configuration::Setup;
 use super::report::Finding;
 use super::settings::{self, Settings};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::Node;
-use crate::output::Failure;
+use crate::node::manager;
+use crate::node::message::Task;
+use crate::output::{EXIT_USAGE, Failure};
+use crate::remote::nodes::Node;
 
 /// For one peer, logging in included.
 const SSH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -174,7 +174,7 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
 
 /// Compares the request with the configuration of this host; gives the answer as JSON.
 pub fn answer(request: impl Read, file: Option<&str>) -> Result<String, Failure> {
-    respond(request, file).map_err(|why| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why}.")))
+    respond(request, file).map_err(|why| Failure::new(EXIT_USAGE, format!("palisade doctor: {why}.")))
 }
 
 pub fn respond(request: impl Read, file: Option<&str>) -> Result<String> {

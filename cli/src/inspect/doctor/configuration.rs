@@ -7,10 +7,10 @@ use palisade_conf::{Config, FileSource, HostIdentity, Resource};
 use palisade_record::volume::Volume;
 
 use super::report::Finding;
+use crate::config::is_local;
 use crate::drbd_tools::adm;
 use crate::inspect::lint;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::is_local;
+use crate::node::manager;
 
 const AREA: &str = "configuration";
 const CREATE: &str = "copy the file from another node, or run 'palisade volume create'";

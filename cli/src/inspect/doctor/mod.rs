@@ -21,7 +21,7 @@ use std::time::Duration;
 use palisade_conf::view::HostView;
 use palisade_control::{ResourceStatus, tiebreaker};
 
-use crate::output::{Failure, print};
+use crate::output::{EXIT_USAGE, Failure, print};
 use report::Finding;
 
 /// Exit statuses: warnings, and errors, were found.
@@ -87,7 +87,7 @@ fn check(args: &Args) -> Result<i32, Failure> {
     }
     if args.record {
         record::Record::write(&findings)
-            .map_err(|why| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why:#}.")))?;
+            .map_err(|why| Failure::new(EXIT_USAGE, format!("palisade doctor: {why:#}.")))?;
     }
     print(&if args.json { report::json(&findings) } else { report::text(&findings) });
     Ok(report::status(&findings))

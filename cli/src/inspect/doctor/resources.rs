@@ -1,12 +1,11 @@
 //! The resources of this host as they run. What is wrong with them is said by [`crate::inspect::problem`].
 
-use crate::inspect::problem::{self, Problem};
-use crate::inspect::{guarantee, host};
 use palisade_conf::view::HostView;
-use palisade_control::Guarantee;
-use palisade_control::ResourceStatus;
+use palisade_control::{Guarantee, ResourceStatus};
 
 use super::report::Finding;
+use crate::inspect::problem::{self, Problem};
+use crate::inspect::{guarantee, host, interrupted};
 
 const AREA: &str = "resource";
 
@@ -17,7 +16,7 @@ pub fn look(
     voted: &[ResourceStatus],
     findings: &mut Vec<Finding>,
 ) {
-    findings.extend(crate::commands::interrupted_commands().into_iter().map(finding));
+    findings.extend(interrupted::interrupted_commands().into_iter().map(finding));
     findings.extend(
         host::schedules::of_snapshots()
             .into_iter()

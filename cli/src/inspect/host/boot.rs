@@ -7,8 +7,9 @@ use palisade_conf::HostView;
 use palisade_control::{ConnectionState, ResourceStatus, tiebreaker};
 
 use crate::engines::systemd_escape;
+use crate::example;
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::tool;
+use crate::node::tool;
 
 /// Each of these starts any resource, or is a manager that does.
 const STARTERS: [&str; 5] = ["palisade", "drbd", "drbd-reactor", "linstor-satellite", "keepalived"];
@@ -56,10 +57,7 @@ fn not_started(views: &[HostView]) -> Vec<Problem> {
             ),
             None => (
                 "Nothing starts the resource at boot, and the boot of its peers may then wait for it.",
-                format!(
-                    "systemctl enable {}",
-                    crate::manage::example::shell_word(&format!("palisade@{instance}.target"))
-                ),
+                format!("systemctl enable {}", example::shell_word(&format!("palisade@{instance}.target"))),
             ),
         };
         Some(problem(Level::Weak, name, "not started at boot", text.to_owned(), vec![remedy]))

@@ -4,7 +4,7 @@ use palisade_control::ResourceStatus;
 use palisade_export::{DeviceFault, DeviceParams, device_faults};
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::cluster::listed;
+use crate::output::listed;
 
 pub fn problems(running: &[&ResourceStatus]) -> Vec<Problem> {
     let devices = running.iter().flat_map(|state| &state.devices);

@@ -6,10 +6,10 @@ use palisade_conf::HostView;
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 
+use crate::cib::primitives;
+use crate::example::{shell_word, volume};
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::example::{shell_word, volume};
-use crate::manage::pacemaker::primitives;
-use crate::manage::service::requirements::{NO_TGTD, tgtd_runs};
+use crate::node::service::requirements::{NO_TGTD, tgtd_runs};
 
 /// The length to which the agent cuts its default `scsi_id`, the ID of the resource.
 const DEFAULT_SCSI_ID_BYTES: usize = 24;
@@ -165,6 +165,7 @@ fn set_parameter(id: &str, name: &str, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::tool;
 
     fn primitive(id: &str, agent: &str, parameters: &[(&str, &str)]) -> Element {
         let pair = |(name, value): &(&str, &str)| Element::new("nvpair", &[("name", name), ("value", value)]);
@@ -222,7 +223,7 @@ mod tests {
         std::fs::write(&file, domain).unwrap();
         let guest = primitive("vm", "VirtualDomain", &[("config", file.path().to_str().unwrap())]);
         let command = remedies("service_r0", vec![guest.clone()]).remove(0);
-        crate::manage::remote::node::tool::run("sh", &["-c", &command]).unwrap();
+        tool::run("sh", &["-c", &command]).unwrap();
         assert_eq!(remedies("service_r0", vec![guest]), [""; 0]);
     }
 }

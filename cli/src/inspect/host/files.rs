@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use palisade_conf::Config;
 
+use crate::config::edit;
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::inventory;
-use crate::manage::volume::edit;
+use crate::node::inventory;
 
 /// [`Problem::short`] of a [`difference`].
 pub const DIFFER: &str = "resource files differ; see 'palisade manager resolve'";

@@ -5,11 +5,11 @@ use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
 use palisade_record::deletion::Deletion;
 
+use crate::config::is_local;
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::is_local;
-use crate::manage::remote::pending::{Action, Pending, Update};
-use crate::manage::volume::{is_in_use, leftover};
+use crate::node::action::{Action, Pending, Update};
+use crate::node::state::is_in_use;
+use crate::node::{leftover, pending as stored};
 
 /// [`Problem::short`] of [`problems`].
 pub const LEFTOVER: &str = "leftover of a deleted volume";

@@ -12,7 +12,7 @@ use palisade_os::clock::unix_seconds;
 
 use crate::drbd_tools::adm::parallel::parallel_map;
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::tool;
+use crate::node::tool;
 
 /// So many failures within [`palisade_control::PeerHistory::RECENT_SECONDS`] are no coincidence.
 const FLAPS: usize = 3;

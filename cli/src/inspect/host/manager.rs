@@ -3,7 +3,7 @@
 use palisade_api::call;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::manager;
+use crate::node::manager;
 
 /// It does not start the manager, and asks no other node.
 pub fn problems() -> Vec<Problem> {

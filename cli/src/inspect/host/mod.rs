@@ -35,7 +35,7 @@ pub mod space;
 
 use palisade_pacemaker::cib::Cib;
 
-use crate::manage::pacemaker::stored_cib;
+use crate::cib::stored_cib;
 
 pub fn cib() -> Option<Cib> {
     Cib::parse(&stored_cib()?).ok()

@@ -4,12 +4,13 @@ use palisade_conf::hostnames_equal;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::cib::{Cib, Location};
 
+use crate::cib::RESTARTING;
 use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem, problem};
-use crate::manage::cluster::{corosync, listed};
-use crate::manage::fence_agent::sentinel;
-use crate::manage::node::maintenance::RESTARTING;
-use crate::manage::remote::node::tool;
-use crate::manage::service::FENCE_PREFIX;
+use crate::node::cluster::corosync;
+use crate::node::fence::sentinel;
+use crate::node::service::in_cluster::FENCE_PREFIX;
+use crate::node::tool;
+use crate::output::listed;
 
 const MANAGED: &str =
     " Pacemaker manages it, and starts nothing without quorum or until a lost node is fenced.";

@@ -7,10 +7,10 @@ use palisade_conf::view::{HostView, PeerView};
 use palisade_record::job::State;
 use palisade_record::volume::Volume;
 
+use crate::config::is_local;
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::is_local;
-use crate::manage::volume::{candidates, stale_disk};
+use crate::node::{manager, stale_disk};
+use crate::remote::catalog;
 
 pub fn problems(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
     [unmet(volumes, views), conflicts(volumes), failed_rebuilds(volumes), old_disks(volumes)].concat()
@@ -19,9 +19,7 @@ pub fn problems(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
 fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
     let views: BTreeMap<&String, &HostView> = views.iter().map(|view| (&view.resource, view)).collect();
     let domains = std::cell::LazyCell::new(|| {
-        manager::peek(&call::known_group())
-            .map(|group| candidates::domains(&group.members))
-            .unwrap_or_default()
+        manager::peek(&call::known_group()).map(|group| catalog::domains(&group.members)).unwrap_or_default()
     });
     let of = |Volume { name, policy, nodes, .. }: &Volume| {
         let (wanted, own) = (policy.as_ref()?.replicas, nodes.iter().find(|node| is_local(node))?);

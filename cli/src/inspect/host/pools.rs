@@ -8,7 +8,7 @@ use palisade_control::ResourceStatus;
 use palisade_os::human;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::storage::{self, Usage};
+use crate::storage::{self, Usage};
 
 const WARNING_PERCENT: u64 = 80;
 

@@ -3,11 +3,9 @@
 use palisade_control::fenced;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::intent::{self, Damaged};
-use crate::manage::remote::node::pending;
-use crate::manage::split_brain::merge;
-use crate::manage::volume::{restore, snapshot};
-use crate::manage::{backup, service};
+use crate::node::service::{files, requirements};
+use crate::node::{backup, intent, merge, pending, restore, service as local, snapshot};
+use crate::store::Damaged;
 
 /// The remedy is in the text: it is no single command, and `status` prints only the text.
 pub fn problems() -> Vec<Problem> {
@@ -23,9 +21,16 @@ pub fn problems() -> Vec<Problem> {
         restore::record::damaged_records(),
         merge::record::damaged_records(),
         backup::damaged_records(),
-        service::damaged_records(),
+        damaged_service_records(),
         fenced::damaged().into_iter().map(fence).collect(),
     ];
     let of = |record: Damaged| problem(Level::Weak, "", "damaged record", format!("{record}."), Vec::new());
     damaged.into_iter().flatten().map(of).collect()
+}
+
+pub fn damaged_service_records() -> Vec<Damaged> {
+    [files::damaged_records(), local::damaged_records(), requirements::damaged_records()]
+        .into_iter()
+        .flatten()
+        .collect()
 }

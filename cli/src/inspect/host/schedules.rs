@@ -4,12 +4,11 @@ use palisade_control::ResourceStatus;
 use serde::{Deserialize, Serialize};
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::backup::record::{self, DiskDamage, Summary};
-use crate::manage::backup::settings;
-use crate::manage::cluster::listed;
-use crate::manage::schedule::Rules;
-use crate::manage::volume::snapshot::schedule;
-use crate::output::local_time;
+use crate::node::backup::record::{self, DiskDamage, Summary};
+use crate::node::backup::settings;
+use crate::node::schedule::Rules;
+use crate::node::snapshot::schedule;
+use crate::output::{listed, local_time};
 
 /// A replica's snapshot schedule and backup settings, without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,12 +2,13 @@
 
 use palisade_pacemaker::cib::Cib;
 
+use crate::config::is_local;
 use crate::drbd_tools::adm::parallel::parallel_map;
+use crate::example::shell_word;
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::example::shell_word;
-use crate::manage::remote::node::{filesystem, tool};
-use crate::manage::remote::nodes::is_local;
-use crate::manage::service::{Service, tls};
+use crate::node::service::in_cluster::Service;
+use crate::node::service::tls;
+use crate::node::{filesystem, tool};
 
 const EXPIRING: &str = "certificate needs renewal";
 const STRAY_FILES: &str = "files outside the volume";

@@ -7,8 +7,8 @@ use palisade_os::human;
 use palisade_os::mounts::Mount;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::filesystem::{self, FULL_BYTES, usage};
-use crate::manage::service::Service;
+use crate::node::filesystem::{self, FULL_BYTES, usage};
+use crate::node::service::in_cluster::Service;
 
 pub const FULL: &str = "file system is full; see 'palisade volume grow'";
 pub const READ_ONLY: &str = "file system is read-only";

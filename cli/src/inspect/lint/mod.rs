@@ -2,6 +2,7 @@
 //! The rules are `palisade_conf::lint`'s; here are the command line, what the rules ask
 //! about this host, and the output.
 
+pub mod edits;
 pub mod lvm;
 mod output;
 mod system;
@@ -18,7 +19,7 @@ use system::HostFacts;
 /// Exit statuses: errors were found; warnings were found and are denied; the check itself failed.
 const EXIT_WARNINGS: i32 = 1;
 const EXIT_ERRORS: i32 = 2;
-const EXIT_USAGE: i32 = crate::EXIT_USAGE;
+const EXIT_USAGE: i32 = crate::output::EXIT_USAGE;
 
 /// Check a configuration for errors and risky settings
 #[derive(Debug, Parser)]

@@ -14,7 +14,7 @@ use palisade_os::metrics::{Kind, Labels, Metrics};
 use super::since::Since;
 use crate::inspect::doctor::record::Record;
 use crate::inspect::requests::Requests;
-use crate::manage::backup::record::Public;
+use crate::node::backup::record::Public;
 
 /// A state is a label with the name of the metric itself.
 const ROLES: [Role; 3] = [Role::Unknown, Role::Primary, Role::Secondary];

@@ -16,7 +16,7 @@ use palisade_os::error::report;
 use crate::inspect::doctor::record::Record;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::requests::Requests;
-use crate::manage::backup;
+use crate::node::backup;
 use http::Page;
 use since::Since;
 

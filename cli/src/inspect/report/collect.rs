@@ -7,10 +7,10 @@ use palisade_os::child;
 use serde::{Deserialize, Serialize};
 
 use super::redact::Secrets;
+use crate::cib::stored_cib;
 use crate::drbd_tools::adm::parallel::parallel_map;
-use crate::manage::cluster::corosync;
-use crate::manage::pacemaker::stored_cib;
-use crate::manage::remote::discover::Overview;
+use crate::node::cluster::corosync;
+use crate::node::overview::Overview;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: usize = 16 << 20;

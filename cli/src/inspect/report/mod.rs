@@ -16,8 +16,9 @@ use flate2::write::GzEncoder;
 use palisade_os::file;
 
 use crate::inspect::status;
-use crate::manage::remote::discover::{self, Timeouts};
-use crate::manage::remote::message::Task;
+use crate::node::message::Task;
+use crate::remote::discover::{self, Timeouts};
+use crate::remote::outcome;
 use collect::Collection;
 
 /// A node runs many commands, some of which may hang until their own timeout.
@@ -40,7 +41,7 @@ pub struct Args {
 /// Runs the command, and returns the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
-    crate::manage::exit_status("report", report(args))
+    outcome::exit_status("report", report(args))
 }
 
 fn report(args: &Args) -> Result<()> {

@@ -9,7 +9,7 @@ use palisade_conf::FileSource;
 use palisade_conf::lint::{NoFacts, lint};
 use palisade_pacemaker::cib::xml::Element;
 
-use crate::manage::volume::edit::tokens;
+use crate::config::edit::tokens;
 
 const HIDDEN: &str = "(hidden)";
 

@@ -8,12 +8,13 @@ use serde::Serialize;
 
 use super::local::{Cluster, Report};
 use super::readiness::Replica;
+use super::service::Row;
 use super::volume::{State, Volume};
 use crate::inspect::host::space;
 use crate::inspect::problem::{ENGINE_DIED, ENGINE_HANGS};
-use crate::manage::cluster::{corosync, listed};
-use crate::manage::service::list::Row;
-use crate::manage::service::requirements;
+use crate::node::cluster::corosync;
+use crate::node::service::requirements;
+use crate::output::listed;
 
 /// A service that clients cannot use, or could not after the loss of a node.
 #[derive(Clone, Debug, Serialize)]

@@ -12,27 +12,29 @@ use palisade_pacemaker::status::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::readiness;
+use super::service::{self, Row};
+use crate::config::{self, is_local};
 use crate::drbd_tools::adm::this_host;
 use crate::engines::old;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::host::{
     self, boot, devices, exports, leftovers, links, pools, records, schedules, space,
 };
+use crate::inspect::interrupted;
 use crate::inspect::problem::{self, Problem};
-use crate::manage::backup::record;
-use crate::manage::cluster::{corosync::Conf, settings};
-use crate::manage::fence_agent::{self, rehearsal::Rehearsal};
-use crate::manage::guard;
-use crate::manage::pacemaker::{Call, Tool};
-use crate::manage::remote::catalog;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::node::{being_created, inventory, manager, pending};
-use crate::manage::remote::nodes::is_local;
-use crate::manage::remote::pending::{Action, Pending};
-use crate::manage::service::Service;
-use crate::manage::service::list::{self, Row};
-use crate::manage::storage::Usage;
-use crate::manage::volume::leftover;
+use crate::node::action::{Action, Pending};
+use crate::node::backup::record;
+use crate::node::cluster::corosync::Conf;
+use crate::node::cluster::settings;
+use crate::node::intent::being_created;
+use crate::node::overview::Overview;
+use crate::node::pacemaker::{Call, Tool};
+use crate::node::service::in_cluster::Service;
+use crate::node::{fence, leftover, manager, pending};
+use crate::remote::catalog;
+use crate::remote::fence_rehearsal::Rehearsal;
+use crate::storage::Usage;
+use crate::{cib, guard};
 
 /// Up to so many engines are woken and asked. Of more, the state files count, in which a hang shows only after 30 s.
 const ASKED_MAX: usize = 64;
@@ -199,7 +201,7 @@ pub fn report(timeout: Duration) -> Report {
     // Several programs run in turn.
     let cluster_deadline = Deadline::after(2 * timeout);
     let fencing = in_background(move || is_in_cluster.then(|| fencing(cluster_deadline)).flatten());
-    let (config, mut problems) = match inventory::configuration() {
+    let (config, mut problems) = match config::configuration() {
         Ok(config) => (config, Vec::new()),
         Err(_) => (None, vec![problem::invalid_configuration()]),
     };
@@ -272,7 +274,7 @@ pub fn report(timeout: Duration) -> Report {
     }
     let mut by_name: BTreeMap<&str, _> =
         resources.iter_mut().map(|one| (&*one.name, &mut one.problems)).collect();
-    for problem in found.into_iter().flatten().chain(crate::commands::interrupted_commands()) {
+    for problem in found.into_iter().flatten().chain(interrupted::interrupted_commands()) {
         match by_name.get_mut(problem.resource()) {
             Some(own) => own.push(problem),
             None => problems.push(problem),
@@ -292,8 +294,7 @@ pub fn report(timeout: Duration) -> Report {
     // Right after an upgrade it is not started yet, but no service is converted either.
     let needs_sentinel = fencing.is_some()
         && cluster.as_ref().is_some_and(|one| {
-            one.has_quorum
-                && (one.services.len() > one.unconverted.len() || fence_agent::sentinel::is_masked())
+            one.has_quorum && (one.services.len() > one.unconverted.len() || fence::sentinel::is_masked())
         });
     problems.extend(needs_sentinel.then(host::pacemaker::missing_sentinel).flatten());
     problems.extend(is_in_cluster.then(host::pacemaker::suspended_daemon).flatten());
@@ -374,7 +375,7 @@ fn resources(views: &[HostView], timeout: Duration) -> Vec<Resource> {
 }
 
 fn fencing(deadline: Deadline) -> Option<Rehearsal> {
-    host::cib().filter(|cib| fence_agent::is_used(cib) && !Service::all(cib).is_empty())?;
+    host::cib().filter(|cib| cib::has_fence_agent(cib) && !Service::all(cib).is_empty())?;
     Some(Rehearsal::run(&Conf::installed().ok()?, deadline))
 }
 
@@ -382,7 +383,7 @@ fn cluster() -> Option<Cluster> {
     let text = Call::new(Tool::Cibadmin, &["--query"]).run().ok()?;
     let (cib, status) = (Cib::parse(&text).ok()?, readiness::status_of(&text)?);
     let services: Vec<Row> =
-        Service::all(&cib).into_iter().map(|service| list::row(service, &status)).collect();
+        Service::all(&cib).into_iter().map(|service| service::row(service, &status)).collect();
     let obstacle = settings::obstacle(&cib).filter(|_| !services.is_empty()).map(str::to_owned);
     let nodes = status.nodes.iter().map(|node| {
         (
@@ -414,7 +415,7 @@ fn cluster() -> Option<Cluster> {
         services,
         obstacle,
         failures: all.iter().filter_map(failure).collect(),
-        fencer: status.active(fence_agent::NAME).find(|one| one.is_settled).and_then(|one| one.node.clone()),
+        fencer: status.active(cib::FENCE_AGENT).find(|one| one.is_settled).and_then(|one| one.node.clone()),
         replicas: readiness::replicas(&cib),
         unplugged: all.iter().map(|one| (one.name.clone(), one.unplugged.clone())).collect(),
         unfenceable: settings::unfenceable(&cib, &status),

@@ -14,6 +14,7 @@
 pub mod forecast;
 pub mod local;
 mod readiness;
+pub mod service;
 pub mod show;
 pub mod text;
 pub mod volume;
@@ -24,16 +25,17 @@ use std::time::{Duration, Instant};
 use palisade_conf::hostnames_equal;
 use serde::Serialize;
 
+use crate::config::is_local;
 use crate::inspect::host::leftovers::LEFTOVER;
 use crate::inspect::problem::{Level, Problem};
-use crate::manage::remote::discover::{self, Answers, Overview, Timeouts};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::is_local;
-use crate::manage::service::Service;
-use crate::manage::service::list::Row;
-use crate::manage::storage::Usage;
+use crate::node::message::Task;
+use crate::node::overview::Overview;
+use crate::node::service::in_cluster::Service;
 use crate::output::print;
+use crate::remote::discover::{self, Answers, Timeouts};
+use crate::storage::Usage;
 use local::{Cluster, Report, Waiting};
+use service::Row;
 use volume::Volume;
 
 /// A node to which nothing is connected gets this long, so that the command ends within a second.

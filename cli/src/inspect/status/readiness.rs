@@ -10,12 +10,13 @@ use palisade_pacemaker::status::Status;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use crate::cib::CIB_BYTES_MAX;
+use crate::config::is_local;
 use crate::drbd_tools::adm::parallel::parallel_map;
-use crate::manage::pacemaker::{CIB_BYTES_MAX, Call};
-use crate::manage::remote::node::{inventory, tool};
-use crate::manage::remote::nodes::is_local;
-use crate::manage::service::Service;
-use crate::manage::service::requirements::{self, Findings, Question};
+use crate::node::pacemaker::Call;
+use crate::node::service::in_cluster::Service;
+use crate::node::service::requirements::{self, Findings, Question};
+use crate::node::{inventory, tool};
 
 /// A service of which this node has a replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]

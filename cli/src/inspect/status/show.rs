@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::volume::{self, Member};
 use super::{Status, text};
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::is_local;
+use crate::config::is_local;
+use crate::node::manager;
 use crate::output::{print, table};
 
 /// List the nodes with their state, version and pools

@@ -10,13 +10,11 @@ use palisade_os::human;
 
 use super::forecast::Risk;
 use super::volume::{State, Volume};
-use super::{Health, Node, Status};
+use super::{Health, Node, Status, service};
 use crate::inspect::problem::{INTERRUPTED, Level};
 use crate::inspect::scrub::Summary;
-use crate::manage::backup::record;
-use crate::manage::cluster::listed;
-use crate::manage::service::list;
-use crate::output::table;
+use crate::node::backup::record;
+use crate::output::{listed, table};
 
 /// With these, three nodes fit on one screen.
 const VOLUMES_MAX: usize = 12;
@@ -27,7 +25,7 @@ const NOTES_MAX: usize = 8;
 pub fn of(status: &Status, all: bool) -> String {
     let mut parts = vec![summary(status), nodes(&status.nodes)];
     if !status.services.is_empty() {
-        parts.push(list::text("SERVICE", status.services.clone()));
+        parts.push(service::text("SERVICE", status.services.clone()));
     }
     if !status.volumes.is_empty() {
         parts.push(volumes(&status.volumes, if all { usize::MAX } else { VOLUMES_MAX }));

@@ -16,8 +16,8 @@ use crate::inspect::host::{files, schedules};
 use crate::inspect::lag::{self, are_rivals, has_image};
 use crate::inspect::problem::{self, INTERRUPTED, Level, Problem};
 use crate::inspect::scrub::Summary;
-use crate::manage::backup::record;
-use crate::manage::volume::is_up_to_date;
+use crate::node::backup::record;
+use crate::node::state::is_up_to_date;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]

@@ -9,12 +9,14 @@ use palisade_plan::step::{Action, Step};
 
 use super::execute::{Executor, creation};
 use super::{input, observe};
-use crate::manage::backup::repository;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::{DiskRequest, Facts, Task};
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node};
+use crate::errors::Errors;
 use crate::manage::volume::{create, placement, set};
-use crate::manage::{lock_holder, service};
+use crate::node;
+use crate::node::backup::repository;
+use crate::node::message::{DiskRequest, Facts, Task};
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::remote::nodes::Node;
+use crate::remote::operation::lock_holder;
 
 impl Executor<'_> {
     pub fn check(&self, steps: &[Step]) -> Result<()> {
@@ -53,7 +55,7 @@ impl Executor<'_> {
             Action::CreateService(service) => {
                 let Some(found) = self.found(name) else { return Ok(()) };
                 let args = self.service(name, service)?;
-                let find = Task::Service(service::local::Task::FindFilesystem(name.to_owned()));
+                let find = Task::Service(node::service::Task::FindFilesystem(name.to_owned()));
                 // It may hold raw data that no signature reveals.
                 ensure!(
                     args.filesystem()?.is_none()

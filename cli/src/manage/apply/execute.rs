@@ -1,7 +1,5 @@
 //! Carries out each step with the command that an administrator would type.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_os::Deadline;
 use palisade_plan::definition::{Definition, Options, Role, Schedule, Service, Volume};
@@ -9,18 +7,19 @@ use palisade_plan::observed::{Found, Observed, Resource, Work};
 use palisade_plan::step::{Action, Part, Step};
 
 use super::input;
-use crate::manage::backup::{repository, setup};
-use crate::manage::errors::Errors;
-use crate::manage::remote::node::intent::Store;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node};
-use crate::manage::remote::{attempt, operation};
-use crate::manage::service::owner::Owner;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::backup::setup;
+use crate::manage::service;
 use crate::manage::volume::snapshot::schedule;
 use crate::manage::volume::{self, add_replica, create, delete, grow, policy, rebuild, remove_replica, set};
-use crate::manage::{notice, service};
-
-/// The work that this node has begun, and that looks done on the nodes before it is.
-const BEGUN: Store = Store("/var/lib/palisade/apply");
+use crate::node::backup::repository;
+use crate::node::describe::{BEGUN, begun};
+use crate::node::service::owner::Owner;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::node::{state, tool};
+use crate::remote::nodes::{self, Node};
+use crate::remote::{self, attempt, operation};
 
 pub struct Executor<'a> {
     pub wanted: &'a Definition,
@@ -177,18 +176,13 @@ pub(super) fn creation(name: &str, volume: &Volume, service: Option<&Service>) -
 /// The node that has created the file system stays Primary for a moment. If it is longer, the next step reports that.
 fn wait_demoted(name: &str, created: &Volume) -> Result<()> {
     let deadline = Deadline::after(volume::DEMOTE_TIMEOUT);
-    for host in &volume::view::find_layout(name, &created.nodes)?.hosts() {
+    for host in &remote::view::find_layout(name, &created.nodes)?.hosts() {
         let node = Node::connect(host, CONNECT_TIMEOUT)?;
-        while volume::state(&node, name)?.as_ref().is_some_and(volume::is_in_use) && !deadline.is_over() {
-            deadline.sleep(volume::POLL_INTERVAL);
+        while nodes::state(&node, name)?.as_ref().is_some_and(state::is_in_use) && !deadline.is_over() {
+            deadline.sleep(tool::POLL_INTERVAL);
         }
     }
     Ok(())
-}
-
-/// All of it is harmless to repeat, so a damaged record stands for all.
-pub(super) fn begun(name: &str) -> BTreeSet<Work> {
-    BEGUN.read(name).map_or_else(|_| [Work::Grow, Work::Tls].into(), Option::unwrap_or_default)
 }
 
 fn noted(name: &str, work: &Work, run: impl FnOnce() -> Result<()>) -> Result<()> {

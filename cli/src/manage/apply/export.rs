@@ -7,8 +7,9 @@ use palisade_plan::definition::Definition;
 use palisade_plan::observed::Resource;
 
 use super::observe;
-use crate::manage::errors::Errors;
-use crate::manage::{exit_status, notice};
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::remote::outcome::exit_status;
 
 /// Print all volumes and services as a file for 'palisade config apply'
 ///

@@ -8,13 +8,13 @@ use anyhow::{Context, Result, ensure};
 use palisade_conf::text;
 use palisade_plan::definition::{Definition, Service, Volume};
 
-use crate::manage::backup::repository::parse_location;
-use crate::manage::errors::Errors;
-use crate::manage::example::params::{self, Address};
+use crate::config::layout::{PEERS_MAX, check_volume_name};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::example::params::{self, Address};
 use crate::manage::service;
-use crate::manage::volume::layout::{PEERS_MAX, check_volume_name};
-use crate::manage::volume::placement::Network;
-use crate::manage::volume::set;
+use crate::node::backup::repository::parse_location;
+use crate::node::options;
 
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -76,7 +76,7 @@ fn check_volume(name: &str, volume: &mut Volume) -> Result<()> {
     }
     ensure!(seen.len() <= PEERS_MAX as usize + 1, "a volume cannot have more than {} nodes", PEERS_MAX + 1);
     for (key, value) in std::mem::take(&mut volume.options) {
-        let earlier = volume.options.insert(set::checked_key(&key, &value)?, value);
+        let earlier = volume.options.insert(options::checked_key(&key, &value)?, value);
         ensure!(earlier.is_none(), "the option '{key}' is set twice");
     }
     let Some(backup) = &mut volume.backup else { return Ok(()) };

@@ -3,7 +3,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`input`] | reads a definition, and checks what needs no node |
-//! | [`local`], [`observe`] | what one node has, and what all have together |
+//! | [`observe`] | what all nodes have together |
 //! | [`check`] | asks the nodes whether a plan can succeed |
 //! | [`execute`] | carries out its steps |
 
@@ -11,7 +11,6 @@ mod check;
 pub mod execute;
 pub mod export;
 pub mod input;
-pub mod local;
 pub mod observe;
 
 use std::collections::BTreeSet;
@@ -24,10 +23,12 @@ use palisade_plan::observed::Observed;
 use palisade_plan::planner::{self, Extras, Plan};
 use palisade_plan::step::{Action, Step};
 
-use super::errors::Errors;
-use super::remote::attempt::{self, Script};
-use super::{confirmed, exit_status, notice};
+use super::confirmed;
+use crate::errors::Errors;
+use crate::journal::notice;
 use crate::output::print;
+use crate::remote::attempt::{self, Script};
+use crate::remote::outcome::exit_status;
 use execute::Executor;
 
 /// Create and change volumes and services so that they match a file

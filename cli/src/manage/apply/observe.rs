@@ -1,26 +1,28 @@
 //! Asks the nodes what they have, and merges their answers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_api::call;
 use palisade_conf::text::read_text;
-use palisade_plan::definition::{Definition, Place, Role, Volume};
+use palisade_plan::definition::{Definition, Volume};
 use palisade_plan::observed::{Found, Observed, Resource, Work};
-use palisade_plan::units::{Delay, Size};
+use palisade_plan::units::Delay;
 
-use super::local::{Description, Part};
-use super::{execute, input};
-use crate::manage::backup::{repository, settings};
-use crate::manage::errors::Errors;
-use crate::manage::remote::catalog;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes, is_local, is_unsupported};
-use crate::manage::service::files::{Contents, File, Files};
-use crate::manage::{check_spelling, lock_holder, service};
-
-pub type Descriptions = BTreeMap<String, Description>;
+use super::input;
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::manage::check_spelling;
+use crate::node::backup::repository;
+use crate::node::describe::{self, Description, Descriptions, Part, merge};
+use crate::node::message::Task;
+use crate::node::service::files::{Contents, File, Files};
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::node::{self, manager};
+use crate::remote::catalog;
+use crate::remote::nodes::{Node, Nodes, is_unsupported};
+use crate::remote::operation::lock_holder;
+use crate::remote::pending::delivery;
 
 /// The volumes of this node, of its cluster and group, and of the definition, and those that share a replica's node with them. Fails
 /// unless all their nodes answer.
@@ -35,7 +37,7 @@ pub fn reachable(wanted: &Definition, command: &str) -> Result<Observed> {
 
 fn observe(wanted: &Definition, command: &str, is_needed: impl Fn(&str) -> bool) -> Result<Observed> {
     ensure!(nix::unistd::geteuid().is_root(), "must run as root");
-    let own = super::local::describe(None)?;
+    let own = describe::describe(None)?;
     let mut all = Descriptions::from([(own.host.clone(), own)]);
     let (mut hosts, _) = scope(wanted, &all)?;
     loop {
@@ -115,74 +117,6 @@ fn scope(wanted: &Definition, all: &Descriptions) -> Result<(BTreeSet<String>, B
     Ok((hosts, names))
 }
 
-/// A resource as these nodes have it together.
-pub fn merge(name: &str, all: &Descriptions) -> Option<Resource> {
-    let parts: BTreeMap<&String, &Part> =
-        all.iter().filter_map(|(host, one)| Some((host, one.parts.get(name)?))).collect();
-    let mut layouts = parts.iter().filter_map(|(host, part)| Some((host, part.layout.as_ref()?)));
-    if let Some((first, layout)) = layouts.next()
-        && let Some((other, _)) = layouts.find(|(_, other)| !layout.is_same(other))
-    {
-        return Some(Resource::Foreign(format!("{first} and {other} have different volumes of this name")));
-    }
-    let resources = || parts.iter().filter_map(|(host, part)| Some((*host, part.resource.as_ref()?)));
-    let (first, gravest) = resources().min_by_key(|(_, resource)| match resource {
-        Resource::Foreign(_) => 0,
-        Resource::HalfDeleted(_) => 1,
-        Resource::Unsettled(_) => 2,
-        Resource::HalfCreated => 3,
-        Resource::Volume(_) => 4,
-    })?;
-    let Resource::Volume(mut found) = gravest.clone() else { return Some(gravest.clone()) };
-    for (host, resource) in resources() {
-        if let Resource::Volume(other) = resource
-            && !absorb(&mut found, other)
-        {
-            return Some(Resource::Unsettled(format!(
-                "its configuration differs between {first} and {host}; see 'palisade doctor'"
-            )));
-        }
-    }
-    if found.volume.size == Size(0) {
-        return Some(Resource::Unsettled("its size is unknown while it is down".to_owned()));
-    }
-    let is_joining = |host: &&String| {
-        parts.get(host).map_or(found.volume.role(host).is_some(), |part| part.resource.is_none())
-    };
-    let joins = Vec::from_iter(all.keys().filter(is_joining).cloned().map(Work::Join));
-    found.unfinished.extend(joins.into_iter().chain(execute::begun(name)));
-    let common = |roles: &[Role], value: fn(&Place) -> &Option<String>| {
-        let members = found.volume.members().filter(|(_, role)| roles.contains(role));
-        let mut values: BTreeSet<_> =
-            members.filter_map(|(host, _)| Some(value(&parts.get(host)?.place))).collect();
-        values.pop_first().filter(|_| values.is_empty())?.clone()
-    };
-    (found.volume.pool, found.volume.network) = (
-        common(&[Role::Replica], |place| &place.pool),
-        common(&[Role::Replica, Role::Tiebreaker], |place| &place.network),
-    );
-    for (host, place) in &mut found.volume.async_replicas {
-        *place = parts.get(host).map(|part| part.place.clone()).unwrap_or_default();
-    }
-    Some(Resource::Volume(found))
-}
-
-/// Adds what another node knows. Returns whether their files agree.
-fn absorb(found: &mut Found, other: &Found) -> bool {
-    let (own, theirs) = (&mut found.volume, &other.volume);
-    if own.size != theirs.size && own.size.min(theirs.size) > Size(0) {
-        found.unfinished.insert(Work::Grow);
-    }
-    own.size = own.size.max(theirs.size);
-    own.snapshots = own.snapshots.or(theirs.snapshots);
-    own.backup = own.backup.take().or_else(|| theirs.backup.clone());
-    found.service = found.service.take().or_else(|| other.service.clone());
-    found.attachment = found.attachment.take().or_else(|| other.attachment.clone());
-    found.users.extend(other.users.iter().cloned());
-    found.unfinished.extend(other.unfinished.iter().cloned());
-    own.members().eq(theirs.members()) && own.options == theirs.options
-}
-
 /// Compares the files that a definition refers to with what the nodes have stored. The planner sees only their names.
 pub fn compare_files(wanted: &Definition, observed: &mut Observed) -> Result<()> {
     for (name, volume) in &wanted.volumes {
@@ -191,7 +125,7 @@ pub fn compare_files(wanted: &Definition, observed: &mut Observed) -> Result<()>
         if let Some(backup) = &volume.backup
             && backup.password_file.iter().chain(&backup.env_file).all(|path| path.exists())
             && let Some(given) = repository::Options::of(backup).given()?
-            && settings::of(&replica(found)?, name)?.is_some_and(|stored| stored.repository != given)
+            && delivery::settings_on(&replica(found)?, name)?.is_some_and(|stored| stored.repository != given)
         {
             found.unfinished.insert(Work::Credentials);
         }
@@ -208,7 +142,7 @@ pub fn compare_files(wanted: &Definition, observed: &mut Observed) -> Result<()>
             let given = read_text(path, input::FILE_BYTES_MAX)
                 .with_context(|| format!("cannot read {}", path.display()))?;
             let stored: String =
-                replica(found)?.request(&Task::Service(service::local::Task::ReadGuest(name.clone())))?;
+                replica(found)?.request(&Task::Service(node::service::Task::ReadGuest(name.clone())))?;
             if let Some(service) = found.service.as_mut().filter(|_| given == stored) {
                 service.guest = Some(path.clone());
             }
@@ -229,7 +163,7 @@ fn compare_secrets(
             && path != copy
         {
             let stored: Files =
-                replica(found)?.request(&Task::Service(service::local::Task::ReadFiles(name.to_owned())))?;
+                replica(found)?.request(&Task::Service(node::service::Task::ReadFiles(name.to_owned())))?;
             if stored.get(file) == Some(&Contents::read(path)?) {
                 copy.clone_from(path);
             }

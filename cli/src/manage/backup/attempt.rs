@@ -6,23 +6,25 @@ use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::Role;
 use palisade_os::clock::{unix_millis, unix_seconds, unix_time};
 
-use super::catalog::State;
-use super::ledger::Moment;
-use super::local::Task;
+use super::Finished;
 use super::manifest::Manifest;
 use super::proof::{Findings, Witnesses};
-use super::record::{Failure, Record, Success};
-use super::repository::Repository;
-use super::survey::{Survey, publish, share_damage};
-use super::upload::{Created, Order, Progress};
-use super::{Finished, locks, restic, settings};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::message;
-use crate::manage::remote::nodes::{Node, is_local};
-use crate::manage::volume::view::View;
-use crate::manage::volume::{digest, is_up_to_date, moment};
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume::{compare, moment};
+use crate::node::backup::catalog::State;
+use crate::node::backup::ledger::Moment;
+use crate::node::backup::record::{Failure, Record, Success};
+use crate::node::backup::repository::Repository;
+use crate::node::backup::upload::{Created, Order, Progress};
+use crate::node::backup::{Task, locks, restic, settings};
+use crate::node::message;
+use crate::node::state::is_up_to_date;
 use crate::progress::{self, Counter};
+use crate::remote::backups::{Survey, publish, share_damage};
+use crate::remote::nodes::Node;
+use crate::remote::view::View;
 
 pub struct Attempt<'a> {
     pub view: &'a View,
@@ -189,7 +191,7 @@ impl Attempt<'_> {
             State::Good | State::Unproven => None,
             State::Undecided => Some(format!(
                 "no copy of {} is known to be right, so it may have damaged data; run 'palisade volume scrub start {name} --wait', and settle what it finds",
-                digest::describe(&witnesses.findings.undecided)
+                compare::describe(&witnesses.findings.undecided)
             )),
             State::Unchecked | State::Damaged => advice.take(),
         };
@@ -237,13 +239,13 @@ impl Attempt<'_> {
         if !unproven.is_empty() {
             notice(&format!(
                 "warning: {name}: no second replica and no recorded digest confirms {}",
-                digest::describe(unproven)
+                compare::describe(unproven)
             ));
         }
         for (node, ranges) in wrong {
             notice(&format!(
                 "warning: {node}: '{name}' is damaged in {}; the backup uses another replica there",
-                digest::describe(ranges)
+                compare::describe(ranges)
             ));
         }
         if !witnesses.has_new_damage() {
@@ -263,7 +265,7 @@ impl Attempt<'_> {
     }
 }
 
-/// Runs a task of [`super::repair`]. If it fails, the backups stay unchecked, which is better than no new one.
+/// Runs a task of [`crate::node::backup::repair`]. If it fails, the backups stay unchecked, which is better than no new one.
 fn maintain(node: &Node, task: Task) {
     let progress = progress::Progress::lasting(format!("{}: checking the repository", node.name));
     let run = || {

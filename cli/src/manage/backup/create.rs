@@ -6,12 +6,13 @@ use anyhow::{Result, bail};
 use palisade_os::human;
 
 use super::attempt::Attempt;
-use super::catalog::State;
-use super::survey::Survey;
-use super::upload::Created;
-use super::{Finished, lock_holder, repository};
-use crate::manage::volume::view::View;
+use super::{Finished, lock_holder};
+use crate::node::backup::catalog::State;
+use crate::node::backup::repository;
+use crate::node::backup::upload::Created;
 use crate::output::print;
+use crate::remote::backups::Survey;
+use crate::remote::view::View;
 
 /// Back up a volume now
 ///

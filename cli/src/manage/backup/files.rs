@@ -17,15 +17,15 @@ use palisade_os::file::failed;
 use palisade_os::lock::{Lock, LockError};
 use rangemap::RangeSet;
 
-use super::catalog::Backup;
-use super::fuse::{Data, Mounted};
-use super::image::Image;
-use super::pieces::{self, Pieces};
-use super::repository::Repository;
-use super::runtime_dir;
-use crate::manage::errors::Errors;
-use crate::manage::remote::node::{filesystem, tool};
-use crate::manage::volume::digest;
+use crate::errors::Errors;
+use crate::manage::volume::compare;
+use crate::node::backup::catalog::Backup;
+use crate::node::backup::fuse::{Data, Mounted};
+use crate::node::backup::image::Image;
+use crate::node::backup::pieces::{self, Pieces};
+use crate::node::backup::repository::Repository;
+use crate::node::backup::runtime_dir;
+use crate::node::{filesystem, tool};
 use crate::progress::Progress;
 
 /// A loop device writes whole sectors.
@@ -72,7 +72,7 @@ pub fn restore(
     if reasons.ok(copied).is_none() && allows_damage && !damaged.is_empty() {
         reasons.push(anyhow!(
             "the backup is damaged in {}; restore it with --as, and repair its file system",
-            digest::describe(&damaged)
+            compare::describe(&damaged)
         ));
     }
     if !reasons.is_empty() && !is_empty(&to) {

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Error, Result, anyhow, ensure};
 use palisade_os::clock::unix_millis;
 
-use super::catalog::{Backup, Catalog};
-use super::identity::Ids;
-use super::repository::Repository;
-use super::{record, settings};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::volume::load_layout;
+use crate::config::load_layout;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::backup::catalog::{Backup, Catalog};
+use crate::node::backup::identity::Ids;
+use crate::node::backup::repository::Repository;
+use crate::node::backup::{record, settings};
 
 pub const LATEST: &str = "latest";
 

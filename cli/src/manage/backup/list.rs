@@ -5,17 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, bail};
 use palisade_os::human;
 
-use super::catalog::{Backup, Catalog};
 use super::latest::Owner;
-use super::repository::{self, Repository};
-use super::settings;
-use super::survey::Peers;
-use super::{damage, identity};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::node::tasks::own_path;
-use crate::manage::volume::layout::check_name;
-use crate::manage::volume::load_layout;
+use super::peers::Peers;
+use crate::config::layout::{check_name, own_path};
+use crate::config::load_layout;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::backup::catalog::{Backup, Catalog};
+use crate::node::backup::repository::{self, Repository};
+use crate::node::backup::{damage, identity, settings};
 use crate::output::{local_time, print, table};
 
 /// List the backups of a volume, or all backups in the repositories of this node

@@ -4,32 +4,25 @@
 //! a tag would put the definition of a guest, which may have a password, on restic's command line.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::{DirBuilderExt, symlink};
-use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use palisade_os::file::{self, failed};
 use palisade_plan::definition::Definition;
 use palisade_plan::observed::Resource;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Backup;
-use super::repository::Repository;
-use super::{damage, restic};
-use crate::manage::apply::observe::{self, Descriptions};
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::Task;
-use crate::manage::service::{self, files::Files, owner::Owner};
-use crate::manage::volume::view::View;
-
-/// Beside the pieces. No volume has a name that starts with a dot.
-pub const DIRECTORY: &str = ".definition";
-
-/// `restic restore` can create such a link on XFS too.
-const LINK_BYTES_MAX: usize = 1000;
+use crate::errors::Errors;
+use crate::node;
+use crate::node::backup::catalog::Backup;
+use crate::node::backup::manifest::DIRECTORY;
+use crate::node::backup::repository::Repository;
+use crate::node::backup::{damage, restic};
+use crate::node::describe::{self, Descriptions};
+use crate::node::message::Task;
+use crate::node::service::files::Files;
+use crate::node::service::owner::Owner;
+use crate::remote::view::View;
 
 #[derive(Serialize, Deserialize)]
 pub struct Manifest {
@@ -47,7 +40,7 @@ impl Manifest {
     pub fn of(view: &View) -> Result<Self> {
         let (name, nodes, mut reasons) = (view.name().to_owned(), view.replicas(), Errors::default());
         let all = Descriptions::from_iter(nodes.survey(&Task::Describe(Some(name.clone())), &mut reasons));
-        let found = match observe::merge(&name, &all) {
+        let found = match describe::merge(&name, &all) {
             Some(Resource::Volume(found)) => found,
             Some(Resource::Foreign(why) | Resource::Unsettled(why)) => bail!(why),
             None if !reasons.is_empty() => bail!(reasons),
@@ -57,7 +50,7 @@ impl Manifest {
         let mut guest = None;
         if found.service.as_ref().is_some_and(|service| service.guest.is_some()) {
             let mut copies =
-                nodes.survey(&Task::Service(service::local::Task::ReadGuest(name.clone())), &mut reasons);
+                nodes.survey(&Task::Service(node::service::Task::ReadGuest(name.clone())), &mut reasons);
             guest = Some(copies.pop().ok_or(reasons)?.1);
         }
         let mut files = Files::new();
@@ -65,7 +58,7 @@ impl Manifest {
         {
             let mut reasons = Errors::default();
             let copies = nodes
-                .survey::<Files>(&Task::Service(service::local::Task::ReadFiles(name.clone())), &mut reasons);
+                .survey::<Files>(&Task::Service(node::service::Task::ReadFiles(name.clone())), &mut reasons);
             ensure!(!copies.is_empty(), reasons);
             files.extend(copies.into_iter().flat_map(|(_, files)| files));
         }
@@ -102,23 +95,4 @@ impl Manifest {
         }
         manifest.with_context(|| format!("cannot read the definition in backup {}", backup.id))
     }
-}
-
-/// Puts an encoded manifest where restic reads it, in place of the last one.
-pub fn stage(parent: &Path, encoded: Option<&str>) -> Result<()> {
-    let directory = parent.join(DIRECTORY);
-    if file::exists(&directory) {
-        fs::remove_dir_all(&directory).map_err(failed("remove", &directory))?;
-    }
-    let Some(encoded) = encoded else { return Ok(()) };
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&directory)
-        .map_err(failed("create", &directory))?;
-    for (index, part) in encoded.as_bytes().chunks(LINK_BYTES_MAX).enumerate() {
-        let link = directory.join(format!("{index:06}"));
-        symlink(&*String::from_utf8_lossy(part), &link).map_err(failed("create", &link))?;
-    }
-    Ok(())
 }

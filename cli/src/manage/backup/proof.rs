@@ -12,40 +12,24 @@ use palisade_metadata::scrub::{Digest, Record, Report, right_digest};
 use palisade_roster::NodeId;
 use rangemap::RangeSet;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-use super::catalog::State;
-use super::ledger::{Entry, Known};
-use super::local::{Bytes, Task};
-use super::pieces::Pieces;
-use super::record::DiskDamage;
-use crate::manage::notice;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::volume::digest;
-use crate::manage::volume::view::View;
+use crate::journal::notice;
+use crate::manage::volume::compare;
+use crate::node::backup::catalog::State;
+use crate::node::backup::ledger::{Entry, Known};
+use crate::node::backup::pieces::Pieces;
+use crate::node::backup::proof::{Proof, Verdict};
+use crate::node::backup::record::DiskDamage;
+use crate::node::backup::{Bytes, Task};
+use crate::node::digest;
 use crate::progress::Counter;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::View;
 
 /// Of the volume, for each request that reads no data.
 const BATCH_BYTES: u64 = 4 << 30;
 /// For each request that does. A session ends only between two requests.
 const READ_BYTES: u64 = 128 << 20;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Proof {
-    /// A second replica or a recorded digest confirms the content.
-    Proven,
-    /// There is nothing to compare it with.
-    Unproven,
-    /// The copies or the records contradict each other.
-    Undecided,
-}
-
-/// The content that a backup stores for a piece.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verdict {
-    pub digest: Digest,
-    pub proof: Proof,
-}
 
 /// Ranges of bytes.
 #[derive(Default)]
@@ -79,7 +63,7 @@ impl Findings {
         let known = self.wrong.iter().map(|(node, ranges)| (node.as_str(), ranges));
         let places =
             known.chain([("an unknown replica", &self.undecided)]).filter(|(_, ranges)| !ranges.is_empty());
-        let places = places.map(|(node, ranges)| format!("on {node} in {}", digest::describe(ranges)));
+        let places = places.map(|(node, ranges)| format!("on {node} in {}", compare::describe(ranges)));
         let offsets = self.wrong.values().flat_map(RangeSet::iter).map(|range| range.start);
         DiskDamage {
             time,
@@ -266,7 +250,10 @@ mod tests {
 
     #[test]
     fn a_piece_is_skipped_only_if_no_replica_and_no_record_objects() {
-        use Entry::{Changed, Proven, Unproven, Untracked};
+        use crate::node::backup::ledger::Entry::Changed;
+        use crate::node::backup::ledger::Entry::Proven;
+        use crate::node::backup::ledger::Entry::Unproven;
+        use crate::node::backup::ledger::Entry::Untracked;
         let skipped = |all: &[(Entry, u64)]| {
             let known = all.iter().map(|&(entry, record)| Known { entry, record });
             unchanged(&Vec::from_iter(known)).map(|verdict| verdict.proof)

@@ -6,18 +6,21 @@ use std::path::PathBuf;
 use anyhow::{Result, anyhow};
 use rangemap::RangeSet;
 
-use super::catalog::Backup;
-use super::image::print_damage;
-use super::repository::{self, Repository};
-use super::survey::Peers;
-use super::{Finished, files, lock_holder, settings, warn_of_state};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::nodes::{Nodes, is_local};
-use crate::manage::volume::restore::{self, Check, Kind, NEW_VOLUME, Options, Request, Source, new_volume};
-use crate::manage::volume::view::View;
-use crate::manage::volume::{digest, load_layout};
+use super::peers::Peers;
+use super::{Finished, files, lock_holder, warn_of_state};
+use crate::config::{is_local, load_layout};
+use crate::errors::Errors;
+use crate::guard::restore::Kind;
+use crate::journal::notice;
+use crate::manage::volume::compare;
+use crate::manage::volume::restore::{self, Check, NEW_VOLUME, Options, Request, Source, new_volume};
+use crate::node::backup::catalog::Backup;
+use crate::node::backup::image::print_damage;
+use crate::node::backup::repository::{self, Repository};
+use crate::node::backup::settings;
+use crate::remote::dry_run;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::View;
 
 /// Restore a backup: in place, into another volume, as a new one, or single files
 ///
@@ -96,7 +99,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     notice(&format!(
         "warning: backup {} is damaged in {}, where {}; check the data before you use it",
         backup.id,
-        digest::describe(&damaged),
+        compare::describe(&damaged),
         if is_in_place { "the volume is unchanged" } else { "it was read as zeroes" }
     ));
     if args.to.is_some() {

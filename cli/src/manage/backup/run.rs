@@ -11,17 +11,17 @@ use palisade_os::clock::{unix_millis, unix_seconds};
 
 use super::attempt::Attempt;
 use super::create::describe;
-use super::local::Task;
-use super::record::{self, Outcome, Record};
-use super::settings::{self, Settings};
-use super::survey::{Survey, publish, share_damage};
 use super::{Finished, lock_holder};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::node::tool;
-use crate::manage::volume::is_up_to_date;
-use crate::manage::volume::view::View;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::backup::Task;
+use crate::node::backup::record::{self, Outcome, Record};
+use crate::node::backup::settings::{self, Settings};
+use crate::node::state::is_up_to_date;
+use crate::node::tool;
 use crate::output::print;
+use crate::remote::backups::{Survey, publish, share_damage};
+use crate::remote::view::View;
 
 /// Each attempt freezes the file system for a moment.
 const RETRY_INTERVAL_MS: u64 = 5 * 60 * 1000;

@@ -6,15 +6,16 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_os::clock::unix_seconds;
 
-use super::local::Task;
-use super::settings::Settings;
-use super::survey::{Survey, publish, share_damage};
-use super::{lock_holder, repository};
-use crate::manage::errors::Errors;
-use crate::manage::remote::nodes::is_local;
-use crate::manage::remote::pending::{self, Action};
-use crate::manage::volume::view::{View, report_pending};
-use crate::manage::{dry_run, notice, schedule};
+use super::lock_holder;
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::backup::settings::Settings;
+use crate::node::backup::{Task, repository};
+use crate::node::schedule;
+use crate::remote::backups::{Survey, distribute};
+use crate::remote::dry_run;
+use crate::remote::view::{View, report_pending};
 
 /// Set where and when a volume is backed up
 ///
@@ -219,41 +220,4 @@ fn open_everywhere(view: &View, settings: &Settings, may_create: bool) -> Result
             .push(anyhow!("the settings are unchanged, but the repository exists on {0}; to back up from there only, add --on {0}", first.name));
     }
     reasons.check().map(|()| id)
-}
-
-/// Gives a new replica the settings of its volume.
-pub fn extend_to(view: &View, host: &str) -> Result<()> {
-    let Survey { stored, ids, .. } = Survey::of(view);
-    // Otherwise it gets them with the next backup.
-    view.replicas()
-        .survey::<()>(&Task::Identify { name: view.name().to_owned(), ids }.into(), &mut Errors::default());
-    let Some((settings, record)) = stored else { return Ok(()) };
-    share_damage(&view.replicas(), &settings.repository_id);
-    if settings.is_on(host) {
-        notice(&format!(
-            "{host}: needs restic, and access to {}, to run backups",
-            settings.repository.location
-        ));
-    }
-    distribute(view, Some(settings), [host.to_owned()].into())?;
-    publish(view, record);
-    Ok(())
-}
-
-/// Warns if the only node that can reach the repository leaves the volume.
-pub fn warn_of_leaver(view: &View, host: &str) {
-    let checked =
-        Survey::of(view).stored.map(|(settings, _)| settings.check_has_node(&view.layout, Some(host)));
-    Errors::from_iter(checked.and_then(Result::err)).warn();
-}
-
-/// A tiebreaker never gets the secrets.
-fn distribute(view: &View, settings: Option<Settings>, hosts: BTreeSet<String>) -> Result<()> {
-    let action = Action::Backups { volume: view.name().to_owned(), settings };
-    pending::publish(
-        &view.replicas(),
-        &format!("change the backup settings of {}", view.name()),
-        action,
-        hosts,
-    )
 }

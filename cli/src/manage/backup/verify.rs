@@ -4,15 +4,16 @@ use anyhow::{Result, anyhow, ensure};
 use palisade_os::clock::unix_millis;
 use palisade_os::human;
 
-use super::catalog::{Backup, Catalog, State};
-use super::image::{Image, print_damage};
 use super::latest::LATEST;
-use super::record::Outcome;
-use super::repository::{self, Repository};
-use super::survey::{Peers, amend};
-use super::{Finished, damage, repair, restic, warn_of_state};
-use crate::manage::errors::Errors;
-use crate::manage::volume::digest;
+use super::peers::{Peers, amend};
+use super::{Finished, warn_of_state};
+use crate::errors::Errors;
+use crate::manage::volume::compare;
+use crate::node::backup::catalog::{Backup, Catalog, State};
+use crate::node::backup::image::{Image, print_damage};
+use crate::node::backup::record::Outcome;
+use crate::node::backup::repository::{self, Repository};
+use crate::node::backup::{damage, repair, restic};
 use crate::progress::{Counter, Progress};
 
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -69,7 +70,7 @@ fn read(repository: &Repository, backup: &Backup) -> Result<Finished> {
     drop(counter);
     if !image.damaged.is_empty() {
         print_damage(name, &image.damaged);
-        return Err(anyhow!("{} is damaged in {}", backup.describe(), digest::describe(&image.damaged)));
+        return Err(anyhow!("{} is damaged in {}", backup.describe(), compare::describe(&image.damaged)));
     }
     image.check_manifest()?;
     if backup.state >= State::Unchecked {

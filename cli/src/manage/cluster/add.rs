@@ -6,17 +6,21 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 
-use super::corosync::Conf;
 use super::fencing::{self, Devices, Method};
 use super::join::{self, Server};
-use super::{local, on, remove, watchdog};
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::node::inventory;
-use crate::manage::remote::nodes::{Node, Nodes};
-use crate::manage::volume::placement::Network;
-use crate::manage::{check_spelling, fence_agent, lock_holder};
+use super::{on, remove};
+use crate::cib::{self, is_fence_device, primitives};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::manage::check_spelling;
+use crate::node::cluster::corosync::Conf;
+use crate::node::cluster::watchdog;
+use crate::node::pacemaker::Tool;
+use crate::node::{cluster as local, inventory};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
 
 /// Add a node to the cluster
 ///
@@ -201,7 +205,7 @@ fn fencing_for(args: &Args, cib: &Cib, own: &Server, pacemaker: Pacemaker<'_>) -
         }
         return Ok(Some(Method::Watchdog(device)));
     }
-    if fence_agent::is_used(cib) {
+    if cib::has_fence_agent(cib) {
         return Ok(Some(Method::Palisade));
     }
     let listed =

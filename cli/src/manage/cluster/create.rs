@@ -7,17 +7,23 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 
-use super::corosync::Conf;
 use super::fencing::{self, Devices, Method};
 use super::join::{self, LINKS_MAX, Server};
-use super::{listed, local, on, watchdog};
-use crate::manage::errors::Errors;
-use crate::manage::example::cluster::Cluster;
-use crate::manage::pacemaker::{Pacemaker, is_fence_device, primitives};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::volume::placement::Network;
-use crate::manage::{dry_run, lock_holder, notice};
+use super::on;
+use crate::cib::{self, is_fence_device, primitives};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::example::cluster::Cluster;
+use crate::journal::notice;
+use crate::node::cluster as local;
+use crate::node::cluster::corosync::{self, Conf};
+use crate::node::cluster::{settings, watchdog};
+use crate::output::listed;
+use crate::remote::dry_run;
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::Nodes;
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
 
 const NAME: &str = "palisade";
 
@@ -155,7 +161,7 @@ fn check_arguments(args: &Args, members: &BTreeSet<String>) -> Result<Option<Met
 /// The method to set up; `None` if the cluster has one already.
 fn choose_fencing(wanted: Option<Method>, servers: &[Server]) -> Result<Option<Method>> {
     let cib = join::newest_cib(servers);
-    if let Some(why) = cib.and_then(super::settings::ignores_quorum) {
+    if let Some(why) = cib.and_then(settings::ignores_quorum) {
         bail!(why);
     }
     if let Some(cib) = cib.filter(|cib| fencing::has_any(cib)) {
@@ -207,9 +213,8 @@ fn adopted(args: &Args, members: &BTreeSet<String>, servers: &[Server]) -> Resul
             reasons.push(anyhow!("{name}: its cluster name or authkey differs from that of {}", first.name));
         }
     }
-    let token = conf
-        .get("totem", "token")
-        .map_or(Some(super::corosync::DEFAULT_TOKEN_MS), |token| token.parse().ok());
+    let token =
+        conf.get("totem", "token").map_or(Some(corosync::DEFAULT_TOKEN_MS), |token| token.parse().ok());
     let links = conf.addresses(&first.name);
     let has =
         |(network, address): (&Network, &&str)| address.parse().is_ok_and(|address| network.has(address));
@@ -249,5 +254,5 @@ fn wait_for_devices(pacemaker: Pacemaker<'_>, cib: &Cib) -> Result<()> {
 
 fn fencing_of(cib: &Cib) -> String {
     let agents = primitives(cib).filter(|one| is_fence_device(one)).filter_map(|one| one.get("type"));
-    listed(agents.chain(fencing::has_watchdog(cib).then_some("sbd")).collect::<BTreeSet<_>>())
+    listed(agents.chain(cib::has_watchdog(cib).then_some("sbd")).collect::<BTreeSet<_>>())
 }

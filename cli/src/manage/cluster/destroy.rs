@@ -5,16 +5,22 @@ use std::collections::BTreeSet;
 use anyhow::{Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 
-use super::corosync::Conf;
-use super::local::{self, BACKUPS, Facts};
-use super::{listed, on};
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::{is_fence_device, primitives};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Nodes, is_local};
-use crate::manage::service::Service;
-use crate::manage::{confirmed, dry_run, lock_holder, notice};
+use super::on;
+use crate::cib::{is_fence_device, primitives};
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::confirmed;
+use crate::node::cluster::corosync::Conf;
+use crate::node::cluster::{BACKUPS, Facts};
+use crate::node::message::Task;
+use crate::node::service::in_cluster::Service;
+use crate::node::{cluster as local, tool};
+use crate::output::listed;
+use crate::remote::dry_run;
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::Nodes;
+use crate::remote::operation::lock_holder;
 
 /// Stop the cluster and remove its configuration from all nodes
 ///
@@ -98,5 +104,5 @@ pub fn run(args: &Args) -> Result<()> {
 }
 
 fn is_quorate() -> bool {
-    crate::manage::remote::node::tool::run("corosync-quorumtool", &["-s"]).is_ok()
+    tool::run("corosync-quorumtool", &["-s"]).is_ok()
 }

@@ -8,15 +8,18 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use serde::Deserialize;
 
-use super::{local, watchdog};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::example::catalogue;
-use crate::manage::example::cluster::{Cluster, Constraint, Primitive, Resource};
-use crate::manage::fence_agent;
-use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::Nodes;
+use crate::cib::{self, has_watchdog, is_fence_device, primitives};
+use crate::errors::Errors;
+use crate::example::catalogue;
+use crate::example::cluster::{Cluster, Constraint, Primitive, Resource};
+use crate::node::cluster::watchdog;
+use crate::node::fence::verdict;
+use crate::node::message::Task;
+use crate::node::pacemaker::Tool;
+use crate::node::{self, cluster as local};
+use crate::remote::dry_run;
+use crate::remote::nodes::Nodes;
+use crate::remote::pacemaker::Pacemaker;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -79,7 +82,7 @@ impl Devices {
                     word.escape_debug()
                 );
             }
-            if !device.agent.starts_with("fence_") || device.agent == fence_agent::NAME {
+            if !device.agent.starts_with("fence_") || device.agent == cib::FENCE_AGENT {
                 bail!(
                     "[{name}]: invalid agent '{}'; use one that controls a device, such as fence_ipmilan",
                     device.agent
@@ -156,7 +159,7 @@ pub enum Method {
 impl Method {
     pub fn describe(&self) -> &'static str {
         match self {
-            Self::Palisade => fence_agent::NAME,
+            Self::Palisade => cib::FENCE_AGENT,
             Self::Devices(_) => "the fence devices",
             Self::Watchdog(_) => "sbd's watchdog",
         }
@@ -177,21 +180,18 @@ impl Method {
                 if !dry_run::is_enabled() {
                     reasons.ok(super::on(nodes, |_| true, local::Task::CheckSsh(reachable)));
                 }
-                let task = Task::Fence(fence_agent::local::Task {
+                let task = Task::Fence(node::fence::Task {
                     store: None,
                     about: None,
                     spares_copies: false,
                     members: members.clone(),
                 });
                 // A configuration that cannot be read is reported with the node's other problems.
-                let reports = nodes.survey::<fence_agent::local::Report>(&task, &mut Errors::default());
+                let reports = nodes.survey::<node::fence::Report>(&task, &mut Errors::default());
                 let names: BTreeSet<String> =
                     reports.into_iter().flat_map(|(_, report)| report.unsuitable).collect();
                 reasons.extend(names.iter().map(|name| {
-                    anyhow!(
-                        "{}. Change it, or use --fence-devices or --watchdog",
-                        fence_agent::unsuitable(name)
-                    )
+                    anyhow!("{}. Change it, or use --fence-devices or --watchdog", verdict::unsuitable(name))
                 }));
                 reasons.check()
             }
@@ -219,20 +219,16 @@ impl Method {
     /// Whether a cluster has been given this method.
     pub fn is_in(&self, cib: &Cib) -> bool {
         match self {
-            Self::Palisade => fence_agent::is_used(cib),
+            Self::Palisade => cib::has_fence_agent(cib),
             Self::Devices(devices) => devices.ids().all(|id| cib.resource(&id).is_some_and(is_fence_device)),
             Self::Watchdog(_) => has_watchdog(cib),
         }
     }
 }
 
-pub fn has_watchdog(cib: &Cib) -> bool {
-    cib.property("stonith-watchdog-timeout").is_some_and(|timeout| !matches!(timeout, "0" | "0s"))
-}
-
 /// Whether the cluster has a device that works without a majority.
 pub fn has_device(cib: &Cib) -> bool {
-    primitives(cib).any(|one| is_fence_device(one) && one.get("type") != Some(fence_agent::NAME))
+    primitives(cib).any(|one| is_fence_device(one) && one.get("type") != Some(cib::FENCE_AGENT))
 }
 
 /// The value of `pcmk_delay_base` that lets a node fence its peer first.
@@ -274,13 +270,14 @@ pub fn ensure_delay(pacemaker: Pacemaker<'_>, members: &BTreeSet<String>) -> Res
 }
 
 pub fn has_any(cib: &Cib) -> bool {
-    has_device(cib) || has_watchdog(cib) || fence_agent::is_used(cib)
+    has_device(cib) || has_watchdog(cib) || cib::has_fence_agent(cib)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manage::example::xml;
+    use crate::example::xml;
+    use crate::node::pacemaker;
 
     const FILE: &str =
         "[alice]\nagent = 'fence_ipmilan'\nnodes = ['alice']\npassword = 'a\"<b'\nlanplus = 1\n";
@@ -288,7 +285,7 @@ mod tests {
     #[test]
     fn a_device_keeps_its_options_and_avoids_its_own_node() {
         let cluster = Devices::parse(FILE).unwrap().configuration(Some("alice"));
-        let text = xml::text(&cluster, crate::manage::pacemaker::roles());
+        let text = xml::text(&cluster, pacemaker::roles());
         for part in
             [r#"value="a&quot;&lt;b""#, r#"name="lanplus" value="1""#, "alice:5s", "fence_alice_elsewhere"]
         {

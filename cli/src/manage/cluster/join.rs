@@ -8,16 +8,19 @@ use anyhow::{Result, anyhow, bail};
 use palisade_os::clock::unix_millis;
 use palisade_pacemaker::cib::Cib;
 
-use super::corosync::Conf;
-use super::local::{self, Facts};
-use super::{listed, on};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::pacemaker::{self, OLDEST, Pacemaker};
-use crate::manage::remote::COMPATIBLE_VERSION;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::volume::placement::{self, Network};
+use super::on;
+use crate::cib::{self, OLDEST};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume::placement;
+use crate::node::cluster as local;
+use crate::node::cluster::Facts;
+use crate::node::cluster::corosync::Conf;
+use crate::node::message::{COMPATIBLE_VERSION, Task};
+use crate::output::listed;
+use crate::remote::nodes::Nodes;
+use crate::remote::pacemaker::Pacemaker;
 
 /// Pacemaker's default `dc-deadtime` is part of it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -58,8 +61,7 @@ pub fn inspect(nodes: &Nodes, reasons: &mut Errors) -> Vec<Server> {
             facts.conf.as_deref().map(|text| Conf::parse(text).map_err(|why| why.context(name.clone())));
         let conf = reasons.ok(conf.transpose())?.filter(|conf| !conf.is_placeholder());
         let cib = facts.cib.as_deref().and_then(|text| Cib::parse(text).ok());
-        let resources: Vec<&str> =
-            cib.iter().flat_map(pacemaker::primitives).filter_map(|one| one.id()).collect();
+        let resources: Vec<&str> = cib.iter().flat_map(cib::primitives).filter_map(|one| one.id()).collect();
         if conf.is_none() && !resources.is_empty() {
             reasons.push(anyhow!(
                 "{name}: its own Pacemaker has resources ({}); delete them first",

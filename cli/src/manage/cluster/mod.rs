@@ -4,21 +4,19 @@
 //! command adopts and completes.
 
 pub mod add;
-pub mod corosync;
 mod create;
 mod destroy;
 mod fencing;
 mod join;
-pub mod local;
 pub mod remove;
-pub mod settings;
-pub mod watchdog;
 
 use anyhow::Result;
 use palisade_pacemaker::cib::Cib;
 
-use super::remote::message::Task;
-use super::remote::nodes::Nodes;
+use crate::node::cluster as local;
+use crate::node::message::Task;
+use crate::remote::nodes::Nodes;
+use crate::remote::outcome::exit_status;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -41,7 +39,7 @@ pub fn run(command: &Command) -> i32 {
         Command::Destroy(args) => destroy::run(args),
         Command::Sentinel => super::fence_agent::sentinel::run(),
     };
-    super::exit_status("cluster", result)
+    exit_status("cluster", result)
 }
 
 /// Whether a cluster fences a node that it has lost.
@@ -52,9 +50,4 @@ pub fn has_fencing(cib: &Cib) -> bool {
 /// Runs a task without an answer on the chosen nodes, all at once.
 fn on(nodes: &Nodes, is_chosen: impl Fn(&str) -> bool + Sync, task: local::Task) -> Result<()> {
     nodes.chosen::<()>(is_chosen, &Task::Cluster(task)).map(drop)
-}
-
-/// Names, separated by commas.
-pub fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
-    names.into_iter().map(|name| name.as_ref().to_owned()).collect::<Vec<_>>().join(", ")
 }

@@ -7,17 +7,24 @@ use anyhow::{Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::status::Status;
 
-use super::corosync::Conf;
-use super::local::{self, BACKUPS, Facts};
-use super::{fencing, listed, on};
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::{Pacemaker, Tool};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
-use crate::manage::remote::pending::{self, Action};
-use crate::manage::service::Service;
-use crate::manage::{fence_agent, lock_holder, notice};
+use super::{fencing, on};
+use crate::cib;
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::action::Action;
+use crate::node::cluster::corosync::Conf;
+use crate::node::cluster::{BACKUPS, Facts};
+use crate::node::message::Task;
+use crate::node::pacemaker::Tool;
+use crate::node::service::in_cluster::Service;
+use crate::node::{self, cluster as local};
+use crate::output::listed;
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Absent, Node, Nodes};
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::pending;
 
 const FORGET_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -142,10 +149,10 @@ fn check_unused(others: &Nodes, cib: &Cib, conf: &Conf, old: &str) -> Result<()>
     let services =
         Service::all(cib).into_iter().filter(|service| service.nodes.iter().any(|node| node == old));
     let mut names: BTreeSet<String> = services.map(|service| service.name).collect();
-    if fence_agent::is_used(cib) {
+    if cib::has_fence_agent(cib) {
         let members = conf.without_node(old)?.node_names();
-        let task = Task::Fence(fence_agent::local::Task { members, ..Default::default() });
-        let reports = others.survey::<fence_agent::local::Report>(&task, &mut Errors::default());
+        let task = Task::Fence(node::fence::Task { members, ..Default::default() });
+        let reports = others.survey::<node::fence::Report>(&task, &mut Errors::default());
         names.extend(reports.into_iter().flat_map(|(_, report)| report.unsuitable));
     }
     if !names.is_empty() {

@@ -8,16 +8,13 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`request`] | the options, from the command line or from standard input |
-//! | [`local`] | on each node: stores the records, applies them, and reports on each volume |
+//! | [`crate::node::fence`] | on each node: stores the records, applies them, and reports on each volume |
 //! | [`verdict`] | whether those reports prove that the node cannot write |
-//! | [`rehearsal`] | whether a fence would succeed |
+//! | [`crate::remote::fence_rehearsal`] | whether a fence would succeed |
 //! | [`sentinel`] | on the fenced node: stops its services, and rejoins |
 
-pub mod local;
-pub mod rehearsal;
 mod request;
 pub mod sentinel;
-mod verdict;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,27 +23,23 @@ use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::fenced::{self, Record, Records, State};
 use palisade_os::clock::unix_millis;
 use palisade_os::{Deadline, child};
-use palisade_pacemaker::cib::Cib;
 
-use super::cluster::corosync::Conf;
-use super::errors::Errors;
-use super::pacemaker::{self, Pacemaker};
-use super::remote::message::Task;
-use super::remote::nodes::{Node, Nodes};
+use crate::cib::FENCE_AGENT as NAME;
+use crate::errors::Errors;
+use crate::node::cluster::corosync::Conf;
+use crate::node::fence as local;
+use crate::node::fence::Report;
+use crate::node::fence::verdict::{self, Claim};
+use crate::node::message::Task;
 use crate::output::print;
-use local::Report;
-use request::{Action, Request};
-use verdict::Claim;
-
-pub use super::example::catalogue::FENCE_AGENT as NAME;
+use crate::remote::fence_rehearsal::CONNECT_TIMEOUT;
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::pacemaker::Pacemaker;
 pub use request::describe;
-pub use verdict::unsuitable;
+use request::{Action, Request};
 
 /// Exit status of `status` for a fenced node, as for all fence agents.
 const EXIT_OFF: i32 = 2;
-
-/// A failover waits this long for a further node that Corosync has not lost yet.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Without a roster, disk states and quorum take a moment to settle after a peer is lost.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,10 +54,6 @@ pub fn main(args: &[String]) -> i32 {
         Errors::from(error).messages().iter().for_each(|why| eprintln!("{NAME}: {why}"));
         1
     })
-}
-
-pub fn is_used(cib: &Cib) -> bool {
-    pacemaker::primitives(cib).any(|primitive| primitive.get("type") == Some(NAME))
 }
 
 fn run(request: &Request) -> Result<i32> {

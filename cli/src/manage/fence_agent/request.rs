@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::{CommandFactory, Parser, ValueEnum};
 use palisade_control::fenced;
 
-use super::NAME;
+use crate::cib::FENCE_AGENT as NAME;
 
 const INPUT_BYTES_MAX: u64 = 64 << 10;
 

@@ -5,9 +5,10 @@ use palisade_api::call;
 use palisade_record::operation::{Operation, Outcome};
 use serde::de::DeserializeOwned;
 
-use crate::manage::notice;
-use crate::manage::remote::node::manager;
+use crate::journal::notice;
+use crate::node::manager;
 use crate::output::{local_time, print, table};
+use crate::remote::outcome;
 
 /// Show who changed what, on any node
 ///
@@ -25,7 +26,7 @@ pub struct Args {
 /// Runs the command, and returns the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
-    crate::manage::exit_status("history", show(args))
+    outcome::exit_status("history", show(args))
 }
 
 /// Returns a list from the record, with a warning if it may be out of date.

@@ -4,22 +4,13 @@ use anyhow::{Result, ensure};
 use palisade_api::call;
 use palisade_record::job::{State, Status};
 
-use crate::manage::notice;
-use crate::manage::remote::node::manager;
+use crate::journal::notice;
+use crate::node::manager;
 use crate::output::{local_time, print, table};
-
-/// List, follow and cancel the work that runs on any node
-///
-/// Commands that create, copy or move data are jobs, and so are API requests and automatic rebuilds. The managers resume a job
-/// that loses its terminal, its process or its node. Ctrl-C stops it.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(subcommand)]
-    command: Command,
-}
+use crate::remote::outcome;
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// List the unfinished jobs with their progress
     List {
         /// Also list the last 200 that have ended
@@ -50,36 +41,20 @@ enum Command {
         /// ID of the job
         id: String,
     },
-    /// Print what is wrong with the arguments of a command, and run nothing; the manager calls this for each request
-    #[command(hide = true)]
-    Check {
-        /// The command, without 'palisade'
-        #[arg(last = true)]
-        words: Vec<String>,
-    },
 }
 
 /// Runs a command, and returns the exit status.
 #[must_use]
-pub fn run(args: &Args) -> i32 {
-    crate::manage::exit_status("job", execute(&args.command))
-}
-
-/// In one line, and without the usage text.
-fn syntax_error(words: &[String]) -> Option<String> {
-    let words = std::iter::once("palisade").chain(words.iter().map(String::as_str));
-    let text = crate::commands::describe().try_get_matches_from(words).err()?.to_string();
-    let cause = text.trim_start_matches("error:").split("\n\n").next()?;
-    Some(Vec::from_iter(cause.split_whitespace()).join(" "))
+pub fn run(command: &Command) -> i32 {
+    outcome::exit_status("job", execute(command))
 }
 
 fn execute(command: &Command) -> Result<()> {
     ensure!(
-        manager::is_set_up() || matches!(command, Command::List { .. } | Command::Check { .. }),
+        manager::is_set_up() || matches!(command, Command::List { .. }),
         "this node is in no group, and has no jobs"
     );
     match command {
-        Command::Check { words } => print(&syntax_error(words).unwrap_or_default()),
         Command::List { all, json } => {
             let mut jobs = super::history::read(&call::jobs())?;
             jobs.retain(|job| *all || !job.state.is_final());

@@ -11,14 +11,14 @@ use palisade_api::{call, client};
 use palisade_conf::hostnames_equal;
 use palisade_os::{child, human, ssh};
 
-use crate::manage::cluster::listed;
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::enrol::TOKEN_SECONDS;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::CONNECT_TIMEOUT;
-use crate::manage::schedule::parse_interval;
+use crate::errors::Errors;
+use crate::journal::notice;
 use crate::manage::volume::degraded::own_address;
+use crate::node::manager;
+use crate::node::schedule::parse_interval;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::output::listed;
+use crate::remote::enrol::TOKEN_SECONDS;
 
 const TOKEN_BYTES_MAX: u64 = 64 << 10;
 

@@ -8,6 +8,8 @@ mod resolve;
 mod status;
 mod token;
 
+use crate::remote::outcome::exit_status;
+
 /// Connect nodes without root ssh, and manage API tokens
 ///
 /// The manager on each node keeps a copy of the cluster record. Nodes that reach each other over ssh as root form a group by
@@ -42,5 +44,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Recover(args) => recover::run(args),
         Command::Resolve(args) => resolve::run(args),
     };
-    super::exit_status("manager", result)
+    exit_status("manager", result)
 }

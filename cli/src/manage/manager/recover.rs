@@ -3,9 +3,10 @@
 use anyhow::{Result, ensure};
 use palisade_api::call;
 
-use crate::manage::cluster::listed;
-use crate::manage::remote::node::manager;
-use crate::manage::{confirmed, notice};
+use crate::journal::notice;
+use crate::manage::confirmed;
+use crate::node::manager;
+use crate::output::listed;
 
 /// Let the reachable managers continue without a majority that is lost for good
 ///

@@ -6,19 +6,21 @@ use anyhow::{Context, Result, bail, ensure};
 use palisade_control::ResourceStatus;
 use palisade_os::human;
 
-use crate::manage::errors::Errors;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
-use crate::manage::remote::pending::{self, Action, Pending, Topic, Update};
-use crate::manage::volume::edit::{self, Edit};
-use crate::manage::volume::layout::Layout;
-use crate::manage::volume::snapshot::local as snapshot;
-use crate::manage::volume::snapshot::schedule::Schedule;
-use crate::manage::volume::{leftover, size};
-use crate::manage::{backup, dry_run, lock_holder, notice};
+use crate::config::edit::{self, Edit};
+use crate::config::layout::Layout;
+use crate::config::size;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::action::{self, Action, Pending, Topic, Update};
+use crate::node::message::Task;
+use crate::node::overview::Overview;
+use crate::node::snapshot::schedule::Schedule;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::node::{pending as stored, snapshot};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::operation::lock_holder;
+use crate::remote::{dry_run, leftovers, pending};
 
 /// Give all nodes of a volume the resource, backup settings and snapshot schedule of one
 ///
@@ -44,7 +46,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let kept = Node::connect(keep, CONNECT_TIMEOUT).and_then(|node| node.request::<(String, String)>(&read));
     names.extend(kept.and_then(|(_, text)| edit::read(name, &text)).iter().flat_map(Layout::hosts));
     let nodes = Nodes::connect(&names, &holder)?;
-    leftover::check(&nodes, name)?;
+    leftovers::check(&nodes, name)?;
     let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();
     let files = nodes.survey::<(String, String)>(&read, &mut Errors::default());
     let files: BTreeMap<String, String> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();
@@ -81,7 +83,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
                 (Action::Update(update(name, text, &files, &old)?), files.keys().cloned().collect())
             }
             Topic::Backups => (
-                Action::Backups { volume, settings: backup::settings::of(keeper, name)? },
+                Action::Backups { volume, settings: pending::delivery::settings_on(keeper, name)? },
                 parties.core.clone(),
             ),
             Topic::Schedule => {
@@ -145,7 +147,7 @@ fn describe(
             let line = |(node, _): (&String, _)| match update
                 .own_edits
                 .get(node)
-                .and_then(|own| pending::new_size(own))
+                .and_then(|own| action::new_size(own))
             {
                 _ if !update.members.contains(node) => {
                     format!("{node}: would drop {name}, and keep its disk")
@@ -157,9 +159,9 @@ fn describe(
             };
             changed.map(line).collect()
         }
-        Action::Backups { settings, .. } => {
-            gets("backup settings", &|node| backup::settings::of(node, name).ok().as_ref() != Some(settings))
-        }
+        Action::Backups { settings, .. } => gets("backup settings", &|node| {
+            pending::delivery::settings_on(node, name).ok().as_ref() != Some(settings)
+        }),
         Action::Snapshots { change: snapshot::Change::Schedule(schedule), .. } => {
             gets("snapshot schedule", &|node| schedule_of(node, name).ok().as_ref() != Some(schedule))
         }
@@ -194,7 +196,10 @@ fn differing(name: &str, files: &BTreeMap<String, String>, replicas: &Nodes) -> 
     }
     let all = [
         (Topic::Configuration, varies(files.values().map(|text| edit::words(name, text)))),
-        (Topic::Backups, varies(replicas.sessions.iter().map(|node| backup::settings::of(node, name)))),
+        (
+            Topic::Backups,
+            varies(replicas.sessions.iter().map(|node| pending::delivery::settings_on(node, name))),
+        ),
         (Topic::Schedule, varies(replicas.sessions.iter().map(|node| schedule_of(node, name)))),
     ];
     all.into_iter().filter_map(|(topic, differs)| differs.then_some(topic)).collect()
@@ -212,7 +217,7 @@ fn update(name: &str, text: &str, files: &BTreeMap<String, String>, old: &[Pendi
     });
     // A hand-written resource has no size, and then only its change tells who has grown.
     let pending_sizes =
-        updates.clone().filter_map(|(update, nodes)| Some((pending::new_size(&update.edits)?, nodes)));
+        updates.clone().filter_map(|(update, nodes)| Some((action::new_size(&update.edits)?, nodes)));
     let size_of = |text: &String| size::parse(edit::value(name, text, "size")?).ok();
     let largest = files.values().filter_map(size_of).max();
     let behind =

@@ -4,8 +4,8 @@ use anyhow::{Result, anyhow, ensure};
 use palisade_api::call;
 use palisade_api::types::{Member, MemberRole};
 
-use crate::manage::errors::Errors;
-use crate::manage::remote::node::manager;
+use crate::errors::Errors;
+use crate::node::manager;
 use crate::output::{print, table};
 
 /// Show the managers of the group, as this node reaches them

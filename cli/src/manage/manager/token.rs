@@ -7,10 +7,10 @@ use palisade_api::types::{NewToken, TokenInfo};
 use palisade_api::{Code, Error, call};
 use palisade_record::token::Role;
 
-use crate::manage::remote::catalog;
-use crate::manage::remote::node::manager;
-use crate::manage::schedule::parse_interval;
+use crate::node::manager;
+use crate::node::schedule::parse_interval;
 use crate::output::{local_time, print, table};
+use crate::remote::catalog;
 
 /// Create, list and delete tokens for the HTTP API
 #[derive(Debug, clap::Args)]

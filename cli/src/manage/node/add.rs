@@ -3,12 +3,11 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::site::{NewcomerArgs, Site, check_distinct};
-use crate::manage::check_spelling;
-use crate::manage::cluster;
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::discover::Overview;
+use crate::errors::Errors;
 use crate::manage::volume::members::{self, Plan, Request};
+use crate::manage::{check_spelling, cluster};
+use crate::node::overview::Overview;
+use crate::remote::dry_run;
 
 /// Add a server to the cluster, and give it volumes
 ///

@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::manage::errors::Errors;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::{Nodes, is_local};
-use crate::manage::remote::pending::{self, Pending};
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::journal::notice;
 use crate::manage::volume::degraded;
-use crate::manage::{lock_holder, notice};
+use crate::node::action::Pending;
+use crate::node::overview::Overview;
+use crate::node::{listing, pending as stored};
+use crate::remote::nodes::Nodes;
+use crate::remote::operation::lock_holder;
+use crate::remote::pending;
 
 /// A boot waits this long for the peers that are down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -65,7 +68,7 @@ fn attempt(mut names: BTreeSet<String>, adds_nodes: bool) -> Result<()> {
         let listings = pending::listings(&nodes);
         // A change may bring nodes that this one does not know yet.
         let named: BTreeSet<String> =
-            own(pending::combine(&listings)).flat_map(|change| change.participants).collect();
+            own(listing::combine(&listings)).flat_map(|change| change.participants).collect();
         if named.is_subset(&names) {
             break (nodes.only(|node| listings.iter().any(|(answered, _)| answered == node)), listings);
         }
@@ -77,7 +80,7 @@ fn attempt(mut names: BTreeSet<String>, adds_nodes: bool) -> Result<()> {
                 && change.rival.is_none()
                 && change.nodes.iter().any(|node| up.has(node))
     };
-    let changes = pending::combine(&listings);
+    let changes = listing::combine(&listings);
     let mut reasons = Errors::default();
     if changes.iter().any(is_due) {
         let (locked, failures) = Nodes::lock(&up.names(), &lock_holder("node catch-up").of(&[]));

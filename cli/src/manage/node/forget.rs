@@ -3,10 +3,11 @@
 use anyhow::{Result, bail};
 
 use super::site::Site;
-use crate::manage::notice;
-use crate::manage::remote::pending::{self, Action};
-use crate::manage::volume::edit::Edit;
-use crate::manage::volume::layout::disk_bytes;
+use crate::config::edit::Edit;
+use crate::config::layout::disk_bytes;
+use crate::journal::notice;
+use crate::node::action::Action;
+use crate::remote::pending;
 
 /// Discard the changes that wait for a node
 ///

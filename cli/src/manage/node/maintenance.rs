@@ -9,18 +9,25 @@ use palisade_control::{ConnectionState, ConnectionStatus, DeviceStatus, DiskStat
 use palisade_os::Deadline;
 use palisade_pacemaker::status::Status;
 
-use crate::manage::cluster::corosync::{Conf, has_quorum};
-use crate::manage::cluster::listed;
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::{Pacemaker, Tool};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
-use crate::manage::service::requirements::Question;
-use crate::manage::service::{Service, check_restart, move_service};
-use crate::manage::volume::{self, POLL_INTERVAL};
-use crate::manage::{lock_holder, notice};
+use crate::cib::RESTARTING;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::service::move_service;
+use crate::node::cluster::corosync::{Conf, has_quorum};
+use crate::node::message::Task;
+use crate::node::pacemaker::Tool;
+use crate::node::service::in_cluster::Service;
+use crate::node::service::requirements::Question;
+use crate::node::state;
+use crate::node::tool::POLL_INTERVAL;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::output::listed;
 use crate::progress::{Progress, Work, resyncs};
+use crate::remote::dry_run;
+use crate::remote::nodes::{self, Node, Nodes};
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::check_restart;
 
 /// How long a node may take to stop what is not a service, or to start its volumes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -30,9 +37,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a volume may lack redundancy while no resync runs.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// The node attribute that is set while [`restart`] has the node in maintenance.
-pub const RESTARTING: &str = "palisade-restarting";
 
 /// Move all services off a node so that it can be rebooted, or let it run them again
 ///
@@ -178,8 +182,8 @@ fn heirs<'s>(service: &'s Service, leaving: &str, nodes: &Nodes, status: &Status
             reason = "no other node has a carrier on the network of its clients";
             continue;
         }
-        let Some(state) = volume::state(nodes.get(replica)?, &service.name)? else { continue };
-        if volume::is_up_to_date(&state) {
+        let Some(state) = nodes::state(nodes.get(replica)?, &service.name)? else { continue };
+        if state::is_up_to_date(&state) {
             let votes =
                 1 + state.connections.iter().filter(|peer| is_connected(peer) && stays(&peer.name)).count();
             if has_quorum(votes, service.nodes.len()) {
@@ -251,7 +255,7 @@ fn end(pacemaker: Pacemaker<'_>, name: &str, services: &[Service]) -> Result<()>
         reasons.ok(all.try_for_each(|node| wait_redundant(nodes.get(node)?, &service.name, is_available)));
         // The volume may have nodes that are not in the cluster.
         let peers =
-            volume::state(nodes.get(name)?, &service.name)?.into_iter().flat_map(|state| state.connections);
+            nodes::state(nodes.get(name)?, &service.name)?.into_iter().flat_map(|state| state.connections);
         let lost = peers.filter(|peer| !is_connected(peer)).map(|peer| peer.name);
         let missing: BTreeSet<String> =
             service.nodes.iter().filter(|node| !is_available(node)).cloned().chain(lost).collect();
@@ -267,7 +271,7 @@ fn end(pacemaker: Pacemaker<'_>, name: &str, services: &[Service]) -> Result<()>
 /// A start that failed to attach leaves the volume up without its disk, and a probe then takes it for started.
 fn attach(node: &Node, resource: &str) -> Result<()> {
     let lacks_disk = |device: &DeviceStatus| device.disk_state == DiskState::Diskless && !device.client;
-    if volume::state(node, resource)?.is_some_and(|state| state.devices.iter().any(lacks_disk)) {
+    if nodes::state(node, resource)?.is_some_and(|state| state.devices.iter().any(lacks_disk)) {
         let (_, text): (String, String) = node.request(&Task::ReadConfig { name: resource.to_owned() })?;
         node.request::<()>(&Task::Adjust { name: resource.to_owned(), text })?;
     }
@@ -282,7 +286,7 @@ pub fn wait_redundant(node: &Node, resource: &str, is_available: impl Fn(&str) -
         Progress::on_terminal(move || read.lock().unwrap_or_else(PoisonError::into_inner).clone());
     let mut stall = Deadline::after(STALL_TIMEOUT);
     loop {
-        let mut state: ResourceStatus = volume::state(node, resource)?
+        let mut state: ResourceStatus = nodes::state(node, resource)?
             .with_context(|| format!("{}: '{resource}' is not up", node.name))?;
         let peers = state.connections.len();
         state.connections.retain(|peer| is_available(&peer.name));
@@ -291,7 +295,7 @@ pub fn wait_redundant(node: &Node, resource: &str, is_available: impl Fn(&str) -
         {
             return Ok(());
         }
-        if state.connections.iter().all(is_connected) && volume::all_up_to_date(&state) {
+        if state.connections.iter().all(is_connected) && state::all_up_to_date(&state) {
             return Ok(());
         }
         let mut replicas = state.connections.iter().flat_map(|peer| &peer.peer_devices);

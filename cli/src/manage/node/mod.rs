@@ -9,6 +9,9 @@ mod replace;
 mod set;
 mod site;
 
+use crate::remote::attempt;
+use crate::remote::outcome::exit_status;
+
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     Add(add::Args),
@@ -24,7 +27,7 @@ pub enum Command {
 #[must_use]
 pub fn run(command: &Command) -> i32 {
     if matches!(command, Command::Add(_) | Command::Replace(_) | Command::Remove(_)) {
-        super::remote::attempt::resume_here();
+        attempt::resume_here();
     }
     let result = match command {
         Command::Add(args) => add::run(args),
@@ -35,5 +38,5 @@ pub fn run(command: &Command) -> i32 {
         Command::CatchUp(args) => catch_up::run(args),
         Command::Forget(args) => forget::run(args),
     };
-    super::exit_status("node", result)
+    exit_status("node", result)
 }

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow, bail, ensure};
 
 use super::site::{Site, check_distinct};
-use crate::manage::check_spelling;
-use crate::manage::cluster::{self, corosync::Conf};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::catalog;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::{Node, is_local};
+use crate::config::is_local;
+use crate::errors::Errors;
 use crate::manage::volume::candidates::Group;
-use crate::manage::volume::members::{self, Newcomer, Plan, Request};
+use crate::manage::volume::members::{self, Plan, Request};
+use crate::manage::{check_spelling, cluster};
+use crate::node::cluster::corosync::Conf;
+use crate::node::degraded::Newcomer;
+use crate::node::manager;
+use crate::node::overview::Overview;
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::{catalog, dry_run};
 
 /// Move all volumes and services off a server, and remove it from the cluster
 ///

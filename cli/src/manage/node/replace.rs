@@ -3,16 +3,16 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::site::{NewcomerArgs, Site, check_distinct};
-use crate::manage::check_spelling;
-use crate::manage::cluster::{self, corosync::Conf};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::catalog;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::{Node, is_local};
+use crate::config::is_local;
+use crate::errors::Errors;
 use crate::manage::volume::members::{self, Plan, Request};
+use crate::manage::{check_spelling, cluster};
+use crate::node::cluster::corosync::Conf;
+use crate::node::manager;
+use crate::node::overview::Overview;
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::{catalog, dry_run};
 
 /// Bring all volumes and services of a dead, reinstalled or retiring server onto its successor
 ///

@@ -4,7 +4,7 @@ use anyhow::Result;
 use palisade_api::call;
 use palisade_api::types::NodeChange;
 
-use crate::manage::remote::node::manager;
+use crate::node::manager;
 
 /// Set a node's failure domain, or keep automatic placement off it
 ///

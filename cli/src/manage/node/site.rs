@@ -6,19 +6,25 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use palisade_api::call;
 
-use crate::manage::cluster::{self, corosync::Conf};
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::discover::{self, Overview};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
-use crate::manage::service::{Service, move_service};
-use crate::manage::volume::members::{Newcomer, Plan};
-use crate::manage::volume::placement::Network;
-use crate::manage::volume::view::View;
-use crate::manage::{dry_run, lock_holder, notice};
+use crate::config::is_local;
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::cluster;
+use crate::manage::service::move_service;
+use crate::manage::volume::members::Plan;
+use crate::node::cluster::corosync::Conf;
+use crate::node::degraded::Newcomer;
+use crate::node::manager;
+use crate::node::message::{Facts, Task};
+use crate::node::overview::Overview;
+use crate::node::service::in_cluster::Service;
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Absent, Node, Nodes};
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::view::View;
+use crate::remote::{discover, dry_run};
 
 /// What a node that joins may need to be told.
 #[derive(Debug, clap::Args)]

@@ -11,12 +11,14 @@ use palisade_control::{
 };
 use palisade_os::human;
 
-use super::backup::record;
-use super::{confirmed, engine_reply, exit_status, notice};
-use crate::engines;
+use super::confirmed;
+use crate::engines::{self, reply};
 use crate::inspect::host::schedules::damaged_disk;
 use crate::inspect::scrub::node_name;
+use crate::journal::notice;
+use crate::node::backup::record;
 use crate::output::print;
+use crate::remote::outcome::exit_status;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const INTERVAL_MAX: u64 = 366 * 86_400;
@@ -90,7 +92,7 @@ pub fn run(args: &Args) -> i32 {
 }
 
 fn call(resource: &str, request: Request) -> Result<Payload> {
-    engine_reply::payload("scrub", resource, engines::call(resource, request))
+    reply::payload("scrub", resource, engines::call(resource, request))
 }
 
 /// The state of `RESOURCE` or `RESOURCE/VOLUME`, with only the volumes that are meant and can be scrubbed.

@@ -13,7 +13,7 @@ use super::{backup_finding, scrubs, select};
 use crate::engines::systemd_escape;
 use crate::inspect::scrub::Summary;
 use crate::inspect::status::text::moment;
-use crate::manage::split_brain::files;
+use crate::node::split_brain::files;
 use crate::output::print;
 
 /// Chunks and files that the text lists.

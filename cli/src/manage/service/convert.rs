@@ -10,17 +10,22 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 
 use super::create::plan::check_ids;
-use super::edit::{self, META, PARAMETERS};
-use super::hold::{self, Hold};
-use super::native::{self, Link};
-use super::requirements::Question;
-use super::{Service, check_ready, corosync_ms, lock, migration};
-use crate::manage::errors::Errors;
-use crate::manage::example::cluster::{Cluster, Constraint, Primitive};
-use crate::manage::pacemaker::{Pacemaker, Tool, meta};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::nodes::Node;
-use crate::manage::{fence_agent, notice};
+use crate::cib::{self, meta};
+use crate::errors::Errors;
+use crate::example::cluster::{Cluster, Constraint, Primitive};
+use crate::journal::notice;
+use crate::node::pacemaker::Tool;
+use crate::node::service::edit::{self, META, PARAMETERS};
+use crate::node::service::in_cluster::Service;
+use crate::node::service::native::{self, Link};
+use crate::node::service::requirements::Question;
+use crate::node::service::{hold, migration};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::Node;
+use crate::remote::operation;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::hold::Hold;
+use crate::remote::service::sessions::{check_ready, corosync_ms, lock};
 
 /// How long a service stays unmanaged if the command is interrupted.
 const HOLD_LIFETIME: Duration = Duration::from_secs(120);
@@ -49,7 +54,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let mut reasons = Errors::default();
     for Service { name, .. } in Service::all(&pacemaker.cib()?) {
-        let result = crate::manage::remote::operation::end(convert(pacemaker, &name));
+        let result = operation::end(convert(pacemaker, &name));
         reasons.extend(Errors::from_iter(result.err()).messages().iter().map(|why| anyhow!("{name}: {why}")));
     }
     reasons.check()
@@ -107,7 +112,7 @@ fn additions(cib: &Cib, service: &Service) -> Result<Cluster> {
         });
         check_ids(cib, &cluster, "rename it")?;
     }
-    if fence_agent::is_used(cib) && cib.property("stonith-max-attempts").is_none() {
+    if cib::has_fence_agent(cib) && cib.property("stonith-max-attempts").is_none() {
         cluster.properties.push(("stonith-max-attempts", "INFINITY".to_owned()));
     }
     Ok(cluster)

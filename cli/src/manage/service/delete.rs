@@ -4,26 +4,25 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_control::ResourceStatus;
-use palisade_pacemaker::cib::Cib;
-use palisade_pacemaker::cib::xml::Element;
 
-use super::local::{self, Intent};
-use super::{Service, everywhere};
-use crate::manage::errors::Errors;
-use crate::manage::guard;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::catalog;
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Absent, Node, Nodes, is_unsupported};
-use crate::manage::remote::pending::Action;
-use crate::manage::volume::edit::Edit;
-use crate::manage::volume::layout::check_name;
-use crate::manage::volume::view::View;
-use crate::manage::{dry_run, lock_holder, notice, volume};
-
-/// The IDs of the constraints that the fence handler and the `move` and `ban` of Pacemaker's tools leave behind.
-const TEMPORARY: [&str; 3] = [super::in_cluster::FENCE_PREFIX, "cli-prefer-", "cli-ban-"];
+use crate::config::edit::Edit;
+use crate::config::layout::check_name;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume;
+use crate::node::action::Action;
+use crate::node::message::{Facts, Task};
+use crate::node::service::constraints::{check_unshared, constraints};
+use crate::node::service::in_cluster::{self, Service};
+use crate::node::service::{Intent, settings};
+use crate::node::{service as local, state};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Absent, Node, Nodes, is_unsupported};
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::everywhere;
+use crate::remote::view::{self, View};
+use crate::remote::{self, catalog, dry_run};
 
 /// Stop a service and remove it from the cluster; its volume and data are kept
 ///
@@ -59,7 +58,7 @@ pub fn run(args: &Args) -> Result<()> {
     let mut reasons = Errors::default();
     // Only the service's constraints keep a half-restored volume from being served.
     let facts = nodes.survey::<Facts>(&Task::Inspect { name: name.clone(), disk: None }, &mut reasons);
-    guard::check_finished_on(name, &facts)?;
+    view::check_finished_on(name, &facts)?;
     let view = if absent.is_empty() { None } else { view_without(&nodes, &absent, name, is_loaded)? };
     // Again, now that no other command can change it.
     let cib = pacemaker.cib()?;
@@ -106,7 +105,7 @@ pub fn run(args: &Args) -> Result<()> {
         Some(_) => println!("{name}: deleted with its volume"),
         None => {
             println!("{name}: deleted; its data is kept. 'palisade volume delete {name}' removes that too");
-            if !super::settings::Settings::of(&cib, name).is_empty() {
+            if !settings::Settings::of(&cib, name).is_empty() {
                 notice(
                     "its settings, such as --allow and TLS, are not kept; pass them again to a new service on this volume",
                 );
@@ -119,7 +118,7 @@ pub fn run(args: &Args) -> Result<()> {
 /// Whether an earlier run of this command has done all the work.
 fn is_deleted(Args { name, delete_volume }: &Args) -> bool {
     catalog::was_last(&format!("service delete {name}"), name)
-        && (delete_volume.is_none() || volume::view::find_layout(name, &[]).is_err())
+        && (delete_volume.is_none() || remote::view::find_layout(name, &[]).is_err())
 }
 
 /// Locks the nodes of the service, and the asynchronous replicas of its volume, which the cluster does not know.
@@ -154,7 +153,7 @@ fn view_without(nodes: &Nodes, absent: &Absent, name: &str, is_loaded: bool) -> 
 fn check_volume(nodes: &Nodes, name: &str, is_loaded: bool) -> Result<()> {
     let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.to_owned(), disk: None }))?;
     if let Some(layout) = facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok()) {
-        volume::placement::check_same_volume(&layout, &facts)?;
+        remote::view::check_same_volume(&layout, &facts)?;
     }
     volume::delete::check(nodes, name, |_| true)?;
     if is_loaded { Ok(()) } else { check_unused(nodes, name) }
@@ -164,7 +163,7 @@ fn check_volume(nodes: &Nodes, name: &str, is_loaded: bool) -> Result<()> {
 fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
     everywhere(nodes, local::Task::Release(name.to_owned()))?;
     let states = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
-    let users = states.iter().filter(|(_, state)| state.as_ref().is_some_and(volume::is_open));
+    let users = states.iter().filter(|(_, state)| state.as_ref().is_some_and(state::is_open));
     users.map(|(node, _)| anyhow!("{node}: '{name}' is in use; unmount it there")).collect::<Errors>().check()
 }
 
@@ -178,43 +177,10 @@ pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {
         .filter(|why| !is_unsupported(why))
         .collect::<Errors>()
         .check()?;
-    let edit = volume::leftover::destruction(nodes, name, None);
+    let edit = remote::leftovers::destruction(nodes, name, None);
     nodes
         .chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true })
         .map(|_| nodes.remove_entry_by(name, edit))
-}
-
-/// The constraints that name a part of the service, each with whether it belongs to the service.
-fn constraints<'c>(cib: &'c Cib, service: &'c Service) -> impl Iterator<Item = (&'c str, bool)> {
-    let names_it = |element: &Element| {
-        let keys: &[&str] =
-            if element.name == "resource_ref" { &["id"] } else { &["rsc", "with-rsc", "first", "then"] };
-        keys.iter().filter_map(|key| element.get(key)).any(|id| service.has(id))
-    };
-    let all = cib.configuration("constraints").into_iter().flat_map(|all| &all.children);
-    all.filter(move |constraint| constraint.walk().any(names_it)).filter_map(Element::id).map(|id| {
-        let of_group =
-            ["on_primary", "after_promote", "nodes", "move"].map(|end| format!("{}_{end}", service.group));
-        let of_clone = [format!("{}_nodes", service.clone), service.move_constraint()];
-        let is_own = of_group.iter().chain(&of_clone).any(|own| own == id)
-            || service
-                .link
-                .as_ref()
-                .is_some_and(|link| id == link.rule || id == format!("{}_nodes", link.clone))
-            || id.starts_with(&service.ban_prefix())
-            || TEMPORARY.iter().any(|start| id.starts_with(start));
-        (id, is_own)
-    })
-}
-
-/// Fails for what an administrator has attached to the service, and would lose with it.
-pub fn check_unshared(cib: &Cib, service: &Service) -> Result<()> {
-    let members = service.members.iter().filter(|id| !service.has_created(id));
-    let members = members
-        .map(|id| anyhow!("resource '{id}' was added to the group {}; remove it first", service.group));
-    let foreign = constraints(cib, service).filter(|(_, is_own)| !is_own);
-    let foreign = foreign.map(|(id, _)| anyhow!("constraint '{id}' refers to the service; remove it first"));
-    members.chain(foreign).collect::<Errors>().check()
 }
 
 /// Stops the service and its volume, and then removes them from the CIB in one change.
@@ -225,7 +191,7 @@ pub fn remove_from_cluster(pacemaker: Pacemaker<'_>, service: &Service, nodes: &
         service.set_role(pacemaker, id, "Stopped")?;
     }
     // A start that was in progress may still fail, which does not matter here.
-    pacemaker.wait(&format!("'{}' to stop", service.name), super::in_cluster::ACTION_TIMEOUT, |status| {
+    pacemaker.wait(&format!("'{}' to stop", service.name), in_cluster::ACTION_TIMEOUT, |status| {
         if let Some(failure) =
             service.failures(status).find(|one| one.action == "stop" && !before.failures.contains(one))
         {

@@ -6,29 +6,19 @@ use anyhow::{Context, Result, ensure};
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 
-use super::hold::{self, Hold};
-use super::{Service, local};
-use crate::manage::example::cluster::Primitive;
-use crate::manage::example::volume::{Volume, id};
-use crate::manage::notice;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::tool;
-use crate::manage::remote::nodes::Node;
-use crate::manage::volume::edit;
+use crate::config::edit;
+use crate::example::volume::{Volume, id};
+use crate::journal::notice;
+use crate::node::message::Task;
+use crate::node::service as local;
+use crate::node::service::in_cluster::Service;
+use crate::node::service::migration::TRANSPORT;
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::hold::{self, Hold};
 
 /// Longer than a promotion and a migration can take: Pacemaker restarts a guest whose migration is no longer allowed.
 const HOLD_LIFETIME: Duration = Duration::from_secs(900);
-
-const TRANSPORT: &str = "migration_transport";
-
-/// Adds the parameters for a migration, if this is a guest. The tunnel encrypts its memory, and needs no open port.
-pub fn prepare(member: &mut Primitive) {
-    if member.agent == "ocf:heartbeat:VirtualDomain" {
-        let parameters = [(TRANSPORT, "ssh"), ("migrate_options", "--p2p --tunnelled --auto-converge")];
-        member.parameters.extend(parameters.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    }
-}
 
 /// Whether a service can move live. Fails if it is meant to, but libvirt cannot reach the target.
 pub fn is_possible(pacemaker: Pacemaker<'_>, service: &Service, active: &Node, to: &str) -> Result<bool> {
@@ -56,10 +46,6 @@ pub fn is_possible(pacemaker: Pacemaker<'_>, service: &Service, active: &Node, t
         })?;
     }
     Ok(true)
-}
-
-pub fn check_libvirt(uri: &str) -> Result<()> {
-    tool::run("virsh", &["--connect", &format!("{uri}?no_tty=1"), "version"]).map(drop)
 }
 
 pub fn migrate(pacemaker: Pacemaker<'_>, service: &Service, before: &Status, to: &str) -> Result<()> {

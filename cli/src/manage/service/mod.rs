@@ -1,65 +1,30 @@
-//! `palisade service`: runs a program on a replicated volume under Pacemaker.
-//!
-//! A service is a configuration of [`palisade config example`](super::example) with two constraints that name its nodes. The CIB is
-//! the only record of it, so pcs and crmsh can change it.
+//! `palisade service`: runs a program on a replicated volume under Pacemaker. [`crate::node::service`] defines a service, and
+//! [`crate::remote::service`] controls it.
 //!
 //! | file | job |
 //! | --- | --- |
-//! | [`kind`] | the kinds, and the configuration of each |
-//! | [`native`] | Palisade's own agents in that configuration |
-//! | [`in_cluster`] | a service as the CIB and the status have it |
-//! | [`settings`] | allowed clients, [`tls`] and CHAP: [`files`] stores the secrets, and the agent [`access`] applies them |
-//! | [`container`], [`migration`], [`vhost`], [`nfs`] | what only a container, a guest or an NFS server needs |
-//! | [`edit`], [`hold`] | lasting and temporary changes of its resources |
-//! | [`sessions`] | what several commands ask of its nodes |
-//! | [`placement`] | follows its volume to other nodes |
-//! | [`local`] | the tasks on each node: [`requirements`], [`data`], [`owner`], [`pg_hba`], [`selinux`] and [`handover`] |
+//! | [`settings`] | allowed clients, TLS and CHAP; the agent [`access`] applies them |
+//! | [`migration`] | moves a guest while it runs |
 //!
 //! The other files each have one subcommand, except that `start`, `stop` and `restart` share one.
 
 pub mod access;
-mod container;
 mod convert;
 pub mod create;
-mod data;
 pub mod delete;
 mod drill;
-mod edit;
-pub mod failed_starts;
-pub mod files;
-mod handover;
-mod hold;
-mod in_cluster;
-mod kind;
 pub mod list;
-pub mod local;
 mod logs;
 mod migration;
 pub mod move_service;
-pub mod native;
-mod nfs;
-pub mod owner;
-mod pg_hba;
-pub mod placement;
-mod postgresql_conf;
-pub mod requirements;
-mod selinux;
-mod sessions;
 pub mod set;
 pub mod settings;
 mod show;
 mod start_stop;
-pub mod tls;
-mod vhost;
 
-use crate::manage::remote::node::intent::Damaged;
-
-use sessions::{check_ready, corosync_ms, everywhere, lock, read_files};
-
-pub use handover::{check_options_kept, for_two_nodes};
-pub use in_cluster::{FENCE_PREFIX, Service};
-pub use local::interrupted;
-pub use sessions::check_restart;
+use crate::remote::attempt;
+use crate::remote::outcome::exit_status;
+use crate::remote::service::failed_starts;
 
 /// Run a database, file server or other program that survives the loss of a server
 ///
@@ -96,7 +61,7 @@ enum Command {
 #[must_use]
 pub fn run(args: &Args) -> i32 {
     if matches!(args.command, Command::Create(_) | Command::Delete(_)) {
-        super::remote::attempt::resume_here();
+        attempt::resume_here();
     }
     let result = match &args.command {
         Command::Create(args) => create::run(args),
@@ -113,12 +78,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Delete(args) => delete::run(args),
         Command::RecordFailures => failed_starts::update_all(),
     };
-    super::exit_status("service", result)
-}
-
-pub fn damaged_records() -> Vec<Damaged> {
-    [files::damaged_records(), local::damaged_records(), requirements::damaged_records()]
-        .into_iter()
-        .flatten()
-        .collect()
+    exit_status("service", result)
 }

@@ -6,15 +6,15 @@ use anyhow::{Context, Result, anyhow};
 use palisade_control::{ConnectionState, DiskState, ResourceStatus};
 use palisade_pacemaker::status::Status;
 
-use super::in_cluster::ACTION_TIMEOUT;
-
-use super::{Service, check_restart, hold, migration};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::Pacemaker;
-
-use crate::manage::remote::nodes::{Node, Nodes};
-use crate::manage::{lock_holder, volume};
+use super::migration;
+use crate::errors::Errors;
+use crate::node::service::in_cluster::{ACTION_TIMEOUT, Service};
+use crate::remote::dry_run;
+use crate::remote::nodes::{self, Node, Nodes};
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::hold;
+use crate::remote::service::sessions::check_restart;
 
 /// Move a running service to another node
 ///
@@ -116,7 +116,7 @@ pub(super) fn choose_target<'s>(
     wanted: Option<&'s String>,
 ) -> Result<&'s String> {
     let (name, from) = (&service.name, &active.name);
-    let state = volume::state(active, name)?.with_context(|| format!("{from}: '{name}' is not up"))?;
+    let state = nodes::state(active, name)?.with_context(|| format!("{from}: '{name}' is not up"))?;
     let mut reasons = Errors::default();
     let others = service.replicas.iter().filter(|node| *node != from && wanted.is_none());
     let mut candidates = wanted.into_iter().chain(others);

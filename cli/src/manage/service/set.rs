@@ -5,25 +5,26 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_plan::definition;
 
-use super::edit::{self, PARAMETERS};
-use super::files::{File, Files};
-use super::kind::Kind;
-use super::local::Task;
-use super::requirements::Question;
-use super::sessions::warn_of_refused_clients;
 use super::settings::{self, Options, ServerParameter};
 use super::start_stop::while_stopped;
-use super::{
-    access, check_ready, check_restart, container, everywhere, failed_starts, lock, nfs, read_files, tls,
+use crate::cib;
+use crate::errors::Errors;
+use crate::example::params::Address;
+use crate::example::volume::id;
+use crate::example::xml;
+use crate::node::pacemaker;
+use crate::node::service::edit::{self, PARAMETERS};
+use crate::node::service::files::{File, Files};
+use crate::node::service::kind::Kind;
+use crate::node::service::requirements::Question;
+use crate::node::service::{Task, container, failed_starts, nfs, tls};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::{
+    check_ready, check_restart, everywhere, lock, read_files, warn_of_refused_clients,
 };
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::example::params::Address;
-use crate::manage::example::volume::id;
-use crate::manage::example::xml;
-use crate::manage::pacemaker::{self, Pacemaker};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::nodes::{Node, Nodes};
+use crate::remote::{dry_run, service};
 
 /// Change the settings of a service, and restart it
 ///
@@ -150,7 +151,7 @@ pub fn run(args: &Args) -> Result<()> {
             let earlier = failed_starts::current(&service, &status);
             let mut blameless = service.replicas.iter().filter(|node| !earlier.contains_key(*node));
             let restored = change(&old, &former).and_then(|_| {
-                blameless.try_for_each(|node| failed_starts::forget(pacemaker, &service, node))
+                blameless.try_for_each(|node| service::failed_starts::forget(pacemaker, &service, node))
             });
             let outcome = match restored.and_then(|()| prune(&old)) {
                 Ok(()) => anyhow!("rolled back; '{name}' has its former settings"),
@@ -202,7 +203,7 @@ fn edited(cib: &Cib, mut group: Element, old: &Question, new: &Question) -> Resu
     }
     let (member, after) = settings::member(new);
     ensure!(
-        cib.resource(&member.id).is_none_or(|found| found.get("type") == Some(access::NAME)),
+        cib.resource(&member.id).is_none_or(|found| found.get("type") == Some(cib::ACCESS_AGENT)),
         "the cluster already has a resource '{}'; rename it",
         member.id
     );

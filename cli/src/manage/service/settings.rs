@@ -5,23 +5,21 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-
-use palisade_pacemaker::cib::Cib;
 use palisade_plan::definition;
 
-use serde::{Deserialize, Serialize};
-
-use super::access::{self, chap};
-use super::files::{self, Contents, File, Files};
-use super::kind::Kind;
-use super::requirements::Question;
-use super::{nfs, tls};
-use crate::manage::errors::Errors;
-use crate::manage::example::catalogue;
-use crate::manage::example::cluster::Primitive;
-use crate::manage::example::params::Address;
-use crate::manage::example::volume::id;
-use crate::manage::volume::placement::Network;
+use super::access::chap;
+use crate::cib;
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::example::catalogue;
+use crate::example::cluster::Primitive;
+use crate::example::params::Address;
+use crate::example::volume::id;
+use crate::node::service::files::{self, Contents, File};
+use crate::node::service::kind::Kind;
+use crate::node::service::requirements::Question;
+use crate::node::service::settings::{Settings, hba_file};
+use crate::node::service::{nfs, tls};
 
 #[derive(Debug, Default, clap::Args)]
 #[command(next_help_heading = "Settings")]
@@ -84,53 +82,6 @@ impl Options {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
-    /// Empty for the default of the kind.
-    pub allow: Vec<String>,
-    pub files: Files,
-}
-
-impl Settings {
-    /// The files are empty; see [`Self::fill`].
-    pub fn of(cib: &Cib, service: &str) -> Self {
-        let member = cib.resource(&id("access", service)).filter(|one| one.get("type") == Some(access::NAME));
-        let words = |name| {
-            member.and_then(|member| cib.parameter(member, name)).unwrap_or_default().split_whitespace()
-        };
-        let files = File::ALL.into_iter().filter(|file| words("files").any(|word| word == file.option()));
-        Self {
-            allow: words("allow").map(str::to_owned).collect(),
-            files: files.map(|file| (file, Contents::default())).collect(),
-        }
-    }
-
-    /// Takes each empty file from the first node that has it.
-    pub fn fill(&mut self, service: &str, copies: &[(String, Files)]) -> Result<()> {
-        let mut missing = None;
-        for (file, contents) in self.files.iter_mut().filter(|(_, contents)| contents.0.is_empty()) {
-            match copies.iter().find_map(|(_, files)| files.get(file)) {
-                Some(copy) => contents.clone_from(copy),
-                None => missing = Some(file),
-            }
-        }
-        let Some(file) = missing else { return Ok(()) };
-        bail!(
-            "{} is missing; run 'palisade service set {service} --{} FILE'",
-            file.path(service).display(),
-            file.option()
-        )
-    }
-
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
-    pub fn has(&self, file: File) -> bool {
-        self.files.contains_key(&file)
-    }
-}
-
 /// Fails unless the settings suit the kind and each other.
 pub fn check(Question { kind, address, settings, .. }: &Question) -> Result<()> {
     let accepted: &[File] = match kind {
@@ -163,13 +114,6 @@ fn clients(Question { address, settings, .. }: &Question) -> String {
     address.filter(|_| settings.allow.is_empty()).map_or_else(|| settings.allow.join(" "), Address::network)
 }
 
-pub fn hba_file(Question { kind, filesystem, .. }: &Question) -> Option<String> {
-    filesystem
-        .as_ref()
-        .filter(|_| *kind == Kind::Postgresql)
-        .map(|(at, _)| format!("{at}/postgresql/pg_hba.conf"))
-}
-
 /// The member that applies the settings, and the ID of the one that it follows. It precedes the address and the server.
 pub fn member(question: &Question) -> (Primitive, String) {
     let Question { name, kind, address, settings, .. } = question;
@@ -183,8 +127,8 @@ pub fn member(question: &Question) -> (Primitive, String) {
         ("target", has_chap.then(|| catalogue::iqn(name))),
         ("tgt_initiators", (has_chap && *kind == Kind::Tgt).then(|| tgt_initiators(question))),
     ];
-    let mut member =
-        Primitive::new(id("access", name), format!("ocf:palisade:{}", access::NAME)).with("service", name);
+    let mut member = Primitive::new(id("access", name), format!("ocf:palisade:{}", cib::ACCESS_AGENT))
+        .with("service", name);
     member.parameters.extend(
         parameters
             .into_iter()

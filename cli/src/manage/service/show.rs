@@ -6,13 +6,14 @@ use anyhow::Result;
 use palisade_plan::definition;
 use serde::Serialize;
 
+use super::access;
 use super::convert::agent_of;
-use super::files::File;
-use super::list::{self, Row};
-use super::{Service, access};
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::nodes::Node;
+use crate::inspect::status::service::{self, Row};
+use crate::node::service::files::File;
+use crate::node::service::in_cluster::Service;
 use crate::output::{print, table};
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
 
 /// Show the state, the settings and the resources of a service
 #[derive(Debug, clap::Args)]
@@ -65,7 +66,7 @@ pub fn run(args: &Args) -> Result<()> {
         chap_user: settings.chap_password_file.as_ref().map(|_| access::chap::user(&args.name)),
         settings,
         resources: service.primitives().map(resource).collect(),
-        row: list::row(service, &status),
+        row: service::row(service, &status),
     };
     print(&if args.json { serde_json::to_string_pretty(&details)? + "\n" } else { text(details) });
     Ok(())

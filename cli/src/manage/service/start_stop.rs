@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use super::hold::Hold;
-use super::in_cluster::ACTION_TIMEOUT;
-use super::{Service, check_restart, failed_starts};
-use crate::manage::pacemaker::{Pacemaker, meta};
-use crate::manage::remote::nodes::Node;
-use crate::manage::{guard, notice, volume};
+use crate::cib::meta;
+use crate::guard;
+use crate::journal::notice;
+use crate::node::service::failed_starts;
+use crate::node::service::in_cluster::{ACTION_TIMEOUT, Service};
+use crate::remote::nodes::{self, Node};
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service;
+use crate::remote::service::hold::Hold;
+use crate::remote::service::sessions::check_restart;
 
 /// How long a service stays stopped if its restart is interrupted.
 const HOLD_LIFETIME: Duration = Duration::from_secs(40);
@@ -48,7 +52,7 @@ pub fn start(args: &StartArgs) -> Result<()> {
     service.clear_failures(pacemaker, &before)?;
     if args.forget_failures {
         for node in failed_starts::current(&service, &before).keys() {
-            failed_starts::forget(pacemaker, &service, node)?;
+            service::failed_starts::forget(pacemaker, &service, node)?;
         }
     }
     for id in service.resources() {
@@ -62,7 +66,7 @@ pub fn start(args: &StartArgs) -> Result<()> {
 
 /// Fails if this node knows that the replicas of the service are asynchronous ones.
 fn check_site(local: &Node, Service { name, replicas, .. }: &Service) -> Result<()> {
-    let Some(state) = volume::state(local, name).ok().flatten() else { return Ok(()) };
+    let Some(state) = nodes::state(local, name).ok().flatten() else { return Ok(()) };
     let peers = state.connections.iter().map(|peer| (&peer.name, peer.peer_node_id));
     let mut nodes = [(&local.name, state.node_id)].into_iter().chain(peers);
     match nodes.find(|(node, id)| replicas.contains(node) && state.lags().any(|lag| lag.node == *id)) {

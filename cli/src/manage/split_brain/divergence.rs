@@ -9,10 +9,11 @@ use palisade_control::{
 };
 use serde::Serialize;
 
-use super::side::{Run, Side};
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Node, Nodes};
+use crate::errors::Errors;
+use crate::node::message::Task;
+use crate::node::split_brain::{Run, Side};
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::operation;
 
 /// Sessions with the nodes of a resource, and their reports.
 pub struct Sides {
@@ -64,7 +65,7 @@ impl Sides {
     /// Asks all nodes that the configuration of this one names.
     pub fn collect(name: &str, what: &str) -> Result<Self> {
         let hosts = hosts(name)?;
-        let holder = crate::manage::lock_holder(&format!("split-brain {what} {name}")).of(&[name]);
+        let holder = operation::lock_holder(&format!("split-brain {what} {name}")).of(&[name]);
         let (nodes, mut errors) = Nodes::reach(&hosts, &holder);
         let mut reports = Vec::new();
         for node in &nodes.sessions {

@@ -7,18 +7,18 @@
 //! | [`merge`] | keeps the changes of both sides, where they are in different logical volumes or partitions |
 //! | [`recovery`] | the steps that these two share |
 //! | [`divergence`] | which nodes have diverged, and the changes on each side |
-//! | [`side`] | the part that runs on each node |
-//! | [`files`] | which files lie in blocks |
+//!
+//! [`crate::node::split_brain`] runs on each node.
 
 mod divergence;
-pub mod files;
 pub mod merge;
 mod recovery;
 mod resolve;
 mod show;
-pub mod side;
 
 use clap::{Args as ClapArgs, Subcommand};
+
+use crate::remote::outcome;
 
 /// Inspect and resolve a split brain
 ///
@@ -44,5 +44,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Resolve(args) => resolve::run(args),
         Command::Merge(args) => merge::run(args),
     };
-    crate::manage::exit_status("split-brain", result)
+    outcome::exit_status("split-brain", result)
 }

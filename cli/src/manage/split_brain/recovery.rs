@@ -7,11 +7,11 @@ use palisade_control::ConnectionState;
 use palisade_os::Deadline;
 
 use super::divergence::Sides;
-use super::side::Side;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::Node;
-use crate::manage::volume::POLL_INTERVAL;
+use crate::errors::Errors;
+use crate::node::message::Task;
+use crate::node::split_brain::Side;
+use crate::node::tool::POLL_INTERVAL;
+use crate::remote::nodes::Node;
 
 /// How long the nodes may take to find each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);

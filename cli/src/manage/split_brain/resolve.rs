@@ -10,13 +10,14 @@ use palisade_control::{ConnectionState, ConnectionStatus, DiskState, Role};
 use palisade_os::Deadline;
 
 use super::divergence::{Divergence, SideChanges, Sides, hosts};
-use super::side::Side;
-use super::{merge, recovery, show};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::message::Task;
-use crate::manage::service::placement::demote_if_managed;
+use super::{recovery, show};
+use crate::errors::Errors;
+use crate::guard;
+use crate::journal::notice;
+use crate::node::message::Task;
+use crate::node::split_brain::Side;
+use crate::remote::dry_run;
+use crate::remote::service::placement::demote_if_managed;
 
 /// With the default `connect-int`, two nodes that can reach each other connect within this time.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -60,7 +61,7 @@ pub fn run(args: &Args) -> Result<()> {
     let (name, keep) = (&args.name, &args.keep);
     let sides = await_detection(name, keep)?;
     if sides.is_merging() {
-        return Err(merge::record::refusal(name));
+        return Err(guard::merge::refusal(name));
     }
     let (mut divergences, others): (Vec<Divergence>, Vec<Divergence>) = sides
         .divergences()

@@ -1,12 +1,14 @@
 //! `palisade volume split-brain show`.
 
 use anyhow::Result;
-use palisade_control::{Term, render::plain};
+use palisade_control::Term;
+use palisade_control::render::plain;
 use palisade_os::human;
 
 use super::divergence::{Divergence, SideChanges, Sides, VolumeChanges};
-use super::{files, merge};
-use crate::manage::remote::message::Task;
+use crate::guard;
+use crate::node::message::Task;
+use crate::node::split_brain::files;
 use crate::output::local_time;
 
 /// Files that are named for people; programs get all.
@@ -41,7 +43,7 @@ pub fn run(args: &Args) -> Result<()> {
         return Ok(());
     }
     if sides.is_merging() {
-        println!("{name}: {}.", merge::record::refusal(name));
+        println!("{name}: {}.", guard::merge::refusal(name));
         return Ok(());
     }
     if divergences.is_empty() {

@@ -10,12 +10,12 @@ use palisade_os::file::{self, PRIVATE, PUBLIC};
 use palisade_tls::authority::{Authority, new_key, public_key, read};
 use palisade_tls::date;
 
-use super::{ca, node_files};
-use crate::manage::remote::message::{Replace, Task};
-use crate::manage::remote::nodes::{Nodes, is_local};
-
-/// Certificates are made for a node on which nobody renews them for years. `palisade doctor` warns before their end.
-pub const DAYS: u32 = 1095;
+use crate::config::is_local;
+use crate::node::message::{Replace, Task};
+use crate::node::tls::ca::{self, DAYS};
+use crate::node::tls::files;
+use crate::remote::nodes::Nodes;
+use crate::remote::operation;
 
 /// Create a CA for this cluster and issue a certificate for each node
 ///
@@ -159,7 +159,7 @@ impl NodeKeys {
     fn keys(wanted: &NodeArgs, names: &BTreeMap<String, Names>, replace: &Replace) -> Result<Self> {
         let there: BTreeSet<String> =
             names.keys().filter(|name| wanted.ssh || is_local(name)).cloned().collect();
-        let nodes = Nodes::connect(&there, &crate::manage::lock_holder("tls").of(&[]))?;
+        let nodes = Nodes::connect(&there, &operation::lock_holder("tls").of(&[]))?;
         let keys = nodes.each(|_| Some(Task::TlsKey { replace: replace.clone() }))?;
         Ok(Self { nodes, keys: keys.into_iter().collect() })
     }
@@ -192,11 +192,11 @@ impl NodeKeys {
             }
             let directory = ca::staging_dir(node);
             let files =
-                [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &node_files::configuration())];
+                [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &files::configuration())];
             for (file, text) in files {
                 file::replace(&directory.join(file), text, PUBLIC)?;
             }
-            let (from, to) = (directory.display(), node_files::DIRECTORY);
+            let (from, to) = (directory.display(), files::DIRECTORY);
             if directory.join("tls.key").exists() {
                 println!(
                     "{node}: copy ca.crt, tls.crt and tls.key from {from} to {to} on that node, and add the \

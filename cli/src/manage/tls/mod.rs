@@ -2,21 +2,19 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`ca`] | the cluster's CA, on the node where it was created |
 //! | [`issue`] | `init` and `renew`: a certificate for each node |
-//! | [`provide`] | certificates for the nodes that have none, on behalf of other commands |
 //! | [`show`] | until when they hold |
-//! | [`node_files`] | the key, certificate and `tlshd` configuration of each node |
 //!
 //! A node makes its own private key, which never leaves it, if it is reached by ssh. For others the key is made here.
+//!
+//! [`crate::node::tls`] has the files. Other commands get certificates for their nodes from [`crate::remote::certificates`].
 
-mod ca;
 mod issue;
-pub mod node_files;
-pub mod provide;
 mod show;
 
 use clap::{Args as ClapArgs, Subcommand};
+
+use crate::remote::outcome;
 
 /// Create, renew and inspect certificates for encrypted connections ('tls yes')
 ///
@@ -43,5 +41,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Renew(args) => issue::renew(args),
         Command::Show(args) => show::run(args),
     };
-    crate::manage::exit_status("tls", result)
+    outcome::exit_status("tls", result)
 }

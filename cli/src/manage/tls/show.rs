@@ -8,10 +8,12 @@ use palisade_tls::check::Report;
 use palisade_tls::date;
 
 use super::issue::configured;
-use super::node_files;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Nodes, is_local};
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::node::message::Task;
+use crate::node::tls::files;
+use crate::remote::nodes::Nodes;
+use crate::remote::operation;
 
 /// Show this node's certificates, their expiry dates and any problems
 ///
@@ -32,10 +34,10 @@ pub fn run(args: &Args) -> Result<()> {
     let own = known.keys().find(|name| is_local(name)).cloned().unwrap_or(own);
     let (reports, mut reasons) = if args.ssh {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
-        let (nodes, reasons) = Nodes::reach(&all, &crate::manage::lock_holder("tls").of(&[]));
+        let (nodes, reasons) = Nodes::reach(&all, &operation::lock_holder("tls").of(&[]));
         (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
     } else {
-        (vec![(own.clone(), node_files::report(&own))], Errors::default())
+        (vec![(own.clone(), files::report(&own))], Errors::default())
     };
     if args.json {
         let text = serde_json::to_string_pretty(

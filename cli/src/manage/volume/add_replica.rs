@@ -2,13 +2,16 @@
 
 use anyhow::{Result, bail};
 
-use super::members::{self, Newcomer, Plan, Request};
-use super::placement::{self, Network};
-use super::view::{View, find_layout};
-use super::{is_up_to_date, lock_holder, notice};
+use super::members::{self, Plan, Request};
+use super::placement;
+use crate::config::network::Network;
+use crate::journal::notice;
 use crate::manage::check_spelling;
-use crate::manage::dry_run;
-use crate::manage::remote::message::{DiskRequest, Task};
+use crate::node::degraded::Newcomer;
+use crate::node::message::{DiskRequest, Task};
+use crate::node::state::is_up_to_date;
+use crate::remote::dry_run;
+use crate::remote::view::{View, find_layout, lock_holder};
 
 /// Add a replica or a tiebreaker to a volume
 ///

@@ -6,12 +6,13 @@ use anyhow::{Context, Result, ensure};
 use palisade_control::{DiskState, ResourceStatus};
 use palisade_record::volume::Edit;
 
-use super::members::{self, Newcomer, Plan, Request};
-use super::placement::Network;
-use super::view::{View, find_layout, is_cut_off};
+use super::members::{self, Plan, Request};
 use super::{check_unused, wait};
+use crate::config::network::Network;
 use crate::manage::check_spelling;
-use crate::manage::remote::{attempt, catalog};
+use crate::node::degraded::Newcomer;
+use crate::remote::view::{View, find_layout, is_cut_off};
+use crate::remote::{attempt, catalog};
 
 /// A node that has just started needs a moment to connect.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,13 +7,15 @@ use palisade_api::call;
 use palisade_api::types::Member;
 use palisade_plan::placement::{Candidate, Domains};
 
-use super::placement::{self, Network};
-use crate::manage::cluster::corosync::Conf;
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::message::{DiskRequest, Facts, Task};
-use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::{Node, Nodes};
+use super::placement;
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::node::cluster::corosync::Conf;
+use crate::node::manager;
+use crate::node::message::{DiskRequest, Facts, Task};
+use crate::remote::catalog::domains;
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::pacemaker::Pacemaker;
 
 pub struct Group {
     members: Vec<Member>,
@@ -86,8 +88,4 @@ impl Group {
 /// Asks the nodes about a volume and a disk for it. One that fails is left out.
 pub fn inspect(nodes: &Nodes, name: &str, disk: DiskRequest) -> Vec<(String, Facts)> {
     nodes.survey(&Task::Inspect { name: name.to_owned(), disk: Some(disk) }, &mut Errors::default())
-}
-
-pub fn domains(members: &[Member]) -> Domains {
-    Domains(members.iter().filter_map(|member| Some((member.name.clone(), member.domain.clone()?))).collect())
 }

@@ -7,34 +7,23 @@
 use std::net::{IpAddr, UdpSocket};
 
 use anyhow::{Result, anyhow, ensure};
-use serde::{Deserialize, Serialize};
 
-use super::members::{self, Newcomer, Plan, Request};
-use super::view::View;
-use super::{add_replica, list, notice};
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::{Absent, Nodes, is_local};
-use crate::manage::remote::operation;
-use crate::manage::remote::pending::{self, Action, Pending};
+use super::members::{self, Plan, Request};
+use super::{add_replica, list};
+use crate::config::is_local;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::action::{Action, Pending};
+use crate::node::degraded::{Join, joins};
+use crate::node::message::{Facts, Task};
+use crate::node::pending as stored;
+use crate::remote::nodes::{Absent, Nodes};
+use crate::remote::view::{View, lock_holder};
+use crate::remote::{operation, pending};
 
 /// Parts of what ssh and the manager report about a node that is off, booting or hung.
 const DOWN: [&str; 5] =
     ["connect to host", "timed out", "responding", "Connection reset", "Connection closed"];
-
-/// A node that a volume gets when it returns.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Join {
-    pub volume: String,
-    pub newcomer: Newcomer,
-}
-
-impl Join {
-    fn summary(&self) -> String {
-        format!("add {} to {}", self.newcomer.host, self.volume)
-    }
-}
 
 /// Fails unless a replica and at least half of the `wanted` nodes are up, and the others are really down.
 pub fn check(wanted: usize, replicas_up: usize, absent: &Absent) -> Result<()> {
@@ -63,13 +52,6 @@ pub fn postpone(nodes: &Nodes, joins: Vec<Join>) -> Result<()> {
     joins.into_iter().try_for_each(|join| {
         let (summary, target) = (join.summary(), [join.newcomer.host.clone()].into());
         pending::store(nodes, &summary, Action::Join(join), target).map(drop)
-    })
-}
-
-fn joins(changes: Vec<Pending>) -> impl Iterator<Item = (Pending, Join)> {
-    changes.into_iter().filter_map(|change| match change.action.clone() {
-        Action::Join(join) if !change.nodes.is_empty() => Some((change, join)),
-        _ => None,
     })
 }
 
@@ -102,21 +84,6 @@ pub fn copy(nodes: &Nodes, volume: &str, new: &str) -> Result<()> {
     postpone(nodes, recorded.map(|(_, join)| Join { volume: new.to_owned(), ..join }).collect())
 }
 
-/// Drops the joins of a volume that this node has in files. A later volume of that name may be meant for other nodes.
-pub fn forget(volume: &str) -> Result<()> {
-    joins(stored::in_files())
-        .filter(|(_, join)| join.volume == volume)
-        .try_for_each(|(change, _)| stored::remove(&change))
-}
-
-/// Has the joins in this node's files follow a renamed volume.
-pub fn rename(volume: &str, new: &str) -> Result<()> {
-    joins(stored::in_files()).filter(|(_, join)| join.volume == volume).try_for_each(|(change, join)| {
-        let join = Join { volume: new.to_owned(), ..join };
-        stored::store(&Pending { summary: join.summary(), action: Action::Join(join), ..change })
-    })
-}
-
 /// Adds the nodes that have returned to the volumes that wait for them.
 pub fn complete(is_up: impl Fn(&str) -> bool) -> Errors {
     let due = joins(stored::all()).filter(|(change, join)| {
@@ -134,7 +101,7 @@ fn add(change: &Pending, Join { volume, newcomer }: &Join) -> Result<()> {
     let host = &newcomer.host;
     if !list::names()?.contains(volume) {
         // The creation is still running, or was interrupted before it began.
-        let holder = super::lock_holder(&format!("add-replica {volume} {host}"), volume);
+        let holder = lock_holder(&format!("add-replica {volume} {host}"), volume);
         let nodes = Nodes::connect(&(&change.participants - &change.nodes), &holder)?;
         return cancel_if_void(&nodes, volume);
     }

@@ -8,23 +8,23 @@ use anyhow::{Result, anyhow, bail, ensure};
 use palisade_api::call;
 use palisade_record::operation::Outcome;
 
-use super::view::{View, report_pending};
-use super::{
-    check_no_service, check_unused, degraded, edit, leftover, load_layout, lock_holder, notice, placement,
-    stale_disk,
-};
-use crate::manage::cluster::listed;
+use super::{check_no_service, check_unused, degraded, stale_disk};
+use crate::config::layout::Layout;
+use crate::config::{edit, is_local, load_layout};
+use crate::errors::Errors;
+use crate::journal::notice;
 use crate::manage::confirmed;
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::catalog;
-use crate::manage::remote::discover::Overview;
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::{Change, Facts, Task};
-use crate::manage::remote::node::{holders, intent, interrupted_layout, manager, pending as stored};
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes, is_local};
-use crate::manage::remote::pending::{self, Action, Pending};
-use crate::manage::volume::layout::Layout;
+use crate::node::action::{Action, Pending};
+use crate::node::intent::{self, interrupted_layout};
+use crate::node::message::{Change, Facts, Task};
+use crate::node::overview::Overview;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::node::{holders, manager, pending as stored};
+use crate::output::listed;
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::{self, View, excludes_this_node, lock_holder, report_pending};
+use crate::remote::{catalog, dry_run, leftovers, pending};
 
 /// How long a node that is down delays the prompt.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -178,7 +178,7 @@ pub fn run(args: &Args) -> Result<()> {
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
     let layout = layout.or_else(theirs);
     if let Some(layout) = &layout {
-        placement::check_same_volume(layout, &facts)?;
+        view::check_same_volume(layout, &facts)?;
     }
     if let Some((id, layout)) = args.id.as_ref().zip(layout.as_ref()) {
         ensure!(catalog::find(layout)?.id == *id, "'{name}' does not have the ID {id}; nothing was removed");
@@ -320,12 +320,12 @@ fn narrow_scope(args: &Args, target: &Target) -> Option<String> {
 /// The nodes whose [`leftover`] is to be removed: those of `--on`, or else this one. Fails if there are leftovers, and the
 /// command may be meant for a newer volume.
 fn chosen_leftovers(nodes: &Nodes, Args { name, on, id, .. }: &Args) -> Result<BTreeSet<String>> {
-    let found = leftover::find(nodes, name);
+    let found = leftovers::find(nodes, name);
     let is_chosen =
         |node: &str| if on.is_empty() { is_local(node) } else { on.iter().any(|one| one == node) };
     let chosen: BTreeSet<String> = found.iter().filter(|node| is_chosen(node)).cloned().collect();
     if chosen.is_empty() || id.is_some() || on.iter().any(|node| !chosen.contains(node)) {
-        leftover::refuse(name, &found)?;
+        leftovers::refuse(name, &found)?;
     }
     Ok(chosen)
 }
@@ -340,7 +340,7 @@ fn is_left_behind(nodes: &Nodes, layout: &Layout, on: &[String]) -> Result<bool>
     };
     if !matches!(on, [only] if is_local(only)) {
         let hint = anyhow!("to remove only the copy on this node, add --on {}", palisade_os::hostname());
-        placement::check_same_volume(layout, &facts).map_err(|why| Errors::from(why).and(hint))?;
+        view::check_same_volume(layout, &facts).map_err(|why| Errors::from(why).and(hint))?;
     }
     notice(&format!("'{name}' on {node} does not include this node; removing only the local copy"));
     Ok(true)
@@ -362,12 +362,4 @@ pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync)
         }
     }
     Ok(())
-}
-
-/// Whether a node has a finished volume that this node is no part of. Then this node has only the remains of a move or of an
-/// earlier volume of that name.
-pub fn excludes_this_node(facts: &Facts) -> bool {
-    let excludes = |layout: &Layout| !layout.members.iter().any(|member| is_local(&member.host));
-    facts.unfinished.is_none()
-        && facts.volume.as_ref().is_some_and(|volume| volume.as_ref().is_ok_and(excludes))
 }

@@ -7,17 +7,19 @@ use anyhow::{Result, anyhow, bail, ensure};
 use palisade_control::{DeviceStatus, DiskState, ResourceStatus};
 use palisade_os::human;
 
-use super::edit::{self, Edit};
 use super::placement::thin_bytes;
-use super::size::parse;
-use super::view::View;
-use super::{all_connected, lock_holder, notice, volume_bytes, wait, wait_connected};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::{DiskSpace, Task};
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::remote::pending::Action;
-use crate::manage::volume::layout::disk_bytes;
+use super::{all_connected, wait, wait_connected};
+use crate::config::edit::{self, Edit};
+use crate::config::layout::disk_bytes;
+use crate::config::size::parse;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::action::Action;
+use crate::node::message::{DiskSpace, Task};
+use crate::node::state::volume_bytes;
+use crate::remote::dry_run;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::{View, lock_holder};
 
 /// Largest step in which a pool makes disks.
 const STEP_MAX: u64 = 64 << 20;

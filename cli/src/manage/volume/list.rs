@@ -6,13 +6,14 @@ use palisade_control::{ResourceStatus, tiebreaker};
 use palisade_os::human;
 use serde::Serialize;
 
+use crate::config::is_local;
+use crate::config::layout::Layout;
 use crate::drbd_tools::adm::this_host;
+use crate::errors::Errors;
+use crate::guard;
 use crate::inspect::status::Health;
 use crate::inspect::status::local::Resource;
 use crate::inspect::status::volume::{State, Volume};
-use crate::manage::errors::Errors;
-use crate::manage::remote::nodes::is_local;
-use crate::manage::volume::layout::Layout;
 
 /// List the volumes on this node, as it sees them
 #[derive(Debug, clap::Args)]
@@ -118,7 +119,7 @@ fn row(layout: Layout, state: Option<&ResourceStatus>, judged: Option<&Volume>) 
         diskless: hosts(false),
         primary,
         state: device.map_or_else(|| "Down".to_owned(), |device| device.disk_state.to_string()),
-        half_written: crate::manage::guard::is_set(&layout.name),
+        half_written: guard::is_set(&layout.name),
         health: judged.map_or(Health::Critical, |volume| volume.health),
         volume_state: judged.map_or(State::Down, |volume| volume.state),
         copies: judged.map_or(layout.replicas().count(), |volume| volume.copies),

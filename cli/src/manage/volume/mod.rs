@@ -3,22 +3,18 @@
 //! **All or nothing.** Every node records a change before it begins. A failure is rolled back as long as the volume holds
 //! no data. After a signal or a power cut the same command resumes from those records.
 //!
-//! Each subcommand has a file of its name. [`view`] reads a volume from the nodes that are up, and [`members`] changes which
-//! nodes it has. Snapshots and backups share [`moment`], [`digest`] and [`restore`].
+//! Each subcommand has a file of its name. [`crate::remote::view`] reads a volume from the nodes that are up, and [`members`] changes which
+//! nodes it has. Snapshots and backups share [`moment`], [`compare`] and [`restore`].
 
 pub mod add_replica;
 mod attach;
 pub mod candidates;
 mod clone;
+pub mod compare;
 pub mod create;
 pub mod degraded;
 pub mod delete;
-pub mod digest;
-pub mod edit;
 pub mod grow;
-pub mod interrupted;
-pub mod layout;
-pub mod leftover;
 pub mod list;
 pub mod members;
 pub mod moment;
@@ -28,35 +24,30 @@ mod plugin;
 pub mod policy;
 pub mod pools;
 mod promote;
-pub mod reader;
 pub mod rebuild;
 pub mod remove_replica;
 pub mod rename;
 pub mod restore;
-pub mod seed;
 pub mod set;
-pub mod size;
 pub mod snapshot;
 pub mod stale_disk;
-pub mod view;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use palisade_conf::{Config, FileSource, hostnames_equal};
-use palisade_control::{ConnectionState, ConnectionStatus, DiskState, ResourceStatus, Role};
+use palisade_conf::hostnames_equal;
+use palisade_control::{ConnectionState, ResourceStatus};
 use palisade_os::Deadline;
 
-use super::notice;
-use crate::manage::errors::Errors;
-use crate::manage::remote::attempt;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Node, Nodes};
-use crate::manage::remote::operation::Holder;
-use crate::manage::volume::layout::{Layout, Member};
-
-/// Interval for polling the status of a volume.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use crate::config::edit;
+use crate::config::layout::{Layout, Member};
+use crate::errors::Errors;
+use crate::node::message::Task;
+use crate::node::state::is_in_use;
+use crate::node::tool::POLL_INTERVAL;
+use crate::remote::attempt;
+use crate::remote::nodes::{Node, Nodes, state};
+use crate::remote::outcome::exit_status;
 
 /// A node stays Primary for about a second after the last program has closed the device.
 pub const DEMOTE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -91,9 +82,6 @@ pub enum Command {
     Clone(clone::Args),
     Delete(delete::Args),
     Plugin(plugin::Args),
-    /// Execute requests from another node, read from standard input
-    #[command(hide = true)]
-    Serve,
 }
 
 /// Runs a command; prints, and gives the exit status.
@@ -131,21 +119,8 @@ pub fn run(command: &Command) -> i32 {
         Command::Clone(args) => clone::run(args),
         Command::Delete(args) => delete::run(args),
         Command::Plugin(args) => plugin::run(args),
-        Command::Serve => super::remote::node::serve(std::io::stdin(), std::io::stdout()),
     };
-    super::exit_status("volume", result)
-}
-
-fn lock_holder(what: &str, name: &str) -> Holder {
-    super::lock_holder(&format!("volume {what}")).of(&[name])
-}
-
-/// A volume, as the configuration of this node has it.
-pub fn load_layout(name: &str) -> Result<Layout> {
-    let none = || anyhow!("volume '{name}' not found on this node; see 'palisade volume list'");
-    let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
-    let config = Config::load(&file, &FileSource)?;
-    Layout::of(config.resource(name).ok_or_else(none)?)
+    exit_status("volume", result)
 }
 
 /// Fails for a volume that Pacemaker runs a service on.
@@ -170,11 +145,6 @@ fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Result<()> 
     apart.map_or(Ok(()), |(node, peer)| {
         Err(anyhow!("{node}: '{name}' is not connected to {}; see 'palisade explain {name}'", peer.name))
     })
-}
-
-/// The state of a volume on a node.
-pub fn state(node: &Node, name: &str) -> Result<Option<ResourceStatus>> {
-    node.request(&Task::Status { name: name.to_owned() })
 }
 
 /// Waits until the state of a volume on a node is as wanted.
@@ -264,42 +234,4 @@ fn wait_replicated(primary: &Node, name: &str) -> Result<()> {
             .all(|peer| peer.ap_in_flight.unwrap_or(0) == 0 || is_left_out(peer.peer_node_id))
     };
     wait(primary, name, "in-flight writes to reach all replicas", Some(CONNECT_TIMEOUT), has_arrived)
-}
-
-/// The size of a volume; 0 if its engine does not know it yet.
-pub fn volume_bytes(state: &ResourceStatus) -> u64 {
-    state.devices.iter().filter_map(|device| device.statistics).map(|statistics| statistics.size * 1024).sum()
-}
-
-/// Whether something uses a volume on a node.
-pub fn is_in_use(state: &ResourceStatus) -> bool {
-    state.role == Role::Primary || is_open(state)
-}
-
-pub fn is_open(state: &ResourceStatus) -> bool {
-    state.devices.iter().any(|device| device.open == Some(true))
-}
-
-/// Whether a node's own disk is UpToDate.
-pub fn is_up_to_date(state: &ResourceStatus) -> bool {
-    state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
-}
-
-/// Whether a node is connected to a peer.
-pub fn is_connected(state: &ResourceStatus, peer: &str) -> bool {
-    let is_it = |one: &&ConnectionStatus| hostnames_equal(&one.name, peer);
-    state.connections.iter().find(is_it).is_some_and(|one| one.connection_state == ConnectionState::Connected)
-}
-
-/// Whether a node sees all disks of a volume as UpToDate.
-pub fn all_up_to_date(state: &ResourceStatus) -> bool {
-    let good = |disk: DiskState, client: bool| client || disk == DiskState::UpToDate;
-    let peers = state.connections.iter().flat_map(|connection| &connection.peer_devices);
-    state.devices.iter().all(|device| good(device.disk_state, device.client))
-        && peers.into_iter().all(|peer| good(peer.peer_disk_state, peer.peer_client))
-}
-
-/// The size of a running volume, if its engine knows it.
-fn device_bytes(state: &ResourceStatus) -> Option<u64> {
-    Some(state.devices.first()?.statistics?.size * 1024).filter(|bytes| *bytes > 0)
 }

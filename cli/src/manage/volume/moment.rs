@@ -4,10 +4,12 @@ use anyhow::{Result, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
-use super::view::{View, has_quorum};
-use super::{all_connected, notice, volume_bytes, wait_replicated};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::Nodes;
+use super::{all_connected, wait_replicated};
+use crate::journal::notice;
+use crate::node::message::Task;
+use crate::node::state::volume_bytes;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::{View, has_quorum};
 
 /// The volume while nothing is written.
 pub struct Moment {

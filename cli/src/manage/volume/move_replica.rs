@@ -2,14 +2,15 @@
 
 use anyhow::{Result, bail};
 
-use super::edit;
-use super::members::{self, Newcomer, Plan, Request};
-use super::placement::Network;
-use super::view::{View, find_layout};
+use super::members::{self, Plan, Request};
+use crate::config::edit;
+use crate::config::network::Network;
 use crate::manage::check_spelling;
-use crate::manage::dry_run;
-use crate::manage::remote::message::{Change, Facts, Task};
-use crate::manage::remote::nodes::Nodes;
+use crate::node::degraded::Newcomer;
+use crate::node::message::{Change, Facts, Task};
+use crate::remote::dry_run;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::{View, find_layout, lock_holder};
 
 /// Move a replica or tiebreaker of a volume to another node
 ///
@@ -87,8 +88,7 @@ pub fn run(args: &Args) -> Result<()> {
 /// removed the disk there.
 fn remove_leftover(args: &Args, text: &str) -> Result<()> {
     let Args { name, from, .. } = args;
-    let (nodes, _) =
-        Nodes::available(&[from.clone()].into(), &super::lock_holder(&format!("move {name}"), name))?;
+    let (nodes, _) = Nodes::available(&[from.clone()].into(), &lock_holder(&format!("move {name}"), name))?;
     let Ok(old) = nodes.get(from) else { return Ok(()) };
     let facts: Facts = old.request(&Task::Inspect { name: name.clone(), disk: None })?;
     if facts.unfinished.is_none_or(|begun| begun.change != Change::Delete) {

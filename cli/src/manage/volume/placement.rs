@@ -6,47 +6,17 @@ use std::ops::Range;
 
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_os::human;
-use serde::{Deserialize, Serialize};
 
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::{Facts, PlannedDisk};
-use crate::manage::volume::layout::{Layout, Member, disk_bytes};
+use crate::config::layout::{Member, disk_bytes};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::node::message::{Facts, PlannedDisk};
 
 /// Clocks further apart make logs that cannot be read side by side.
 const CLOCK_MS_MAX: u64 = 2000;
 
 const MINORS_FROM: u32 = 100;
 const PORTS_FROM: u16 = 7790;
-
-/// A network, such as `10.0.1.0/24`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Network {
-    pub address: IpAddr,
-    pub bits: u32,
-}
-
-impl std::str::FromStr for Network {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let why = || format!("invalid network '{text}'; use CIDR notation, such as 10.0.1.0/24");
-        let (address, bits) = text.split_once('/').ok_or_else(why)?;
-        let address: IpAddr = address.parse().map_err(|_| why())?;
-        let bits = bits.parse().map_err(|_| why())?;
-        if bits > if address.is_ipv4() { 32 } else { 128 } { Err(why()) } else { Ok(Self { address, bits }) }
-    }
-}
-
-impl Network {
-    pub fn has(self, address: IpAddr) -> bool {
-        let number = |address: IpAddr| match address {
-            IpAddr::V4(v4) => u128::from(v4.to_bits()) << 96,
-            IpAddr::V6(v6) => v6.to_bits(),
-        };
-        let mask = u128::MAX.checked_shl(128 - self.bits).unwrap_or(0);
-        address.is_ipv4() == self.address.is_ipv4() && (number(address) ^ number(self.address)) & mask == 0
-    }
-}
 
 /// Why a node cannot be used at all. `name` is what it was called, `asked_ms` from when to when it was asked.
 pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>) -> Errors {
@@ -180,18 +150,6 @@ pub fn taken_since(nodes: &[(String, Facts)]) -> Errors {
     places.filter(|(_, planned)| planned.is_taken).map(|(name, planned)| taken(name, planned)).collect()
 }
 
-/// Fails for each node whose resource of this name is another volume.
-pub fn check_same_volume(layout: &Layout, nodes: &[(String, Facts)]) -> Result<()> {
-    let is_other = |found: &Result<Layout, String>| !found.as_ref().is_ok_and(|found| layout.is_same(found));
-    let others = nodes.iter().filter(|(_, facts)| facts.volume.as_ref().is_some_and(is_other));
-    others
-        .map(|(node, _)| {
-            anyhow!("{node}: '{}' is a different volume on that node; refusing to modify it", layout.name)
-        })
-        .collect::<Errors>()
-        .check()
-}
-
 /// The minors and ports that a new volume must not get.
 #[derive(Clone, Debug, Default)]
 pub struct Taken {
@@ -236,7 +194,8 @@ pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manage::storage::{Disk, Pool};
+    use crate::storage::Disk;
+    use crate::storage::Pool;
 
     fn facts(host: &str) -> Facts {
         let disk = Disk { pool: Pool::Lvm { group: "vg0".to_owned(), thin: None }, name: "web".to_owned() };

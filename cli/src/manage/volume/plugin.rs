@@ -20,11 +20,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
 
-use crate::manage::remote::message::for_wire;
-use crate::manage::remote::node::{filesystem, holders, interrupted_layout, tasks, tool};
-use crate::manage::remote::operation;
-use crate::manage::volume::layout::{CONTAINER_MARK, check_name};
-use crate::manage::volume::{DEMOTE_TIMEOUT, POLL_INTERVAL, create, delete, list, load_layout, size::parse};
+use crate::config::layout::{CONTAINER_MARK, check_name};
+use crate::config::load_layout;
+use crate::config::size::parse;
+use crate::manage::volume::{DEMOTE_TIMEOUT, create, delete, list};
+use crate::node::intent::interrupted_layout;
+use crate::node::message::for_wire;
+use crate::node::tool::{self, POLL_INTERVAL};
+use crate::node::{filesystem, holders, tasks};
+use crate::remote::operation;
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;

@@ -9,12 +9,13 @@ use palisade_plan::units::Delay;
 use palisade_record::volume::{Edit, Policy};
 
 use super::candidates::{self, Group};
-use super::layout::PEERS_MAX;
-use super::notice;
-use super::view::{View, find_layout};
-use crate::manage::remote::catalog;
-use crate::manage::remote::message::DiskRequest;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
+use crate::config::layout::PEERS_MAX;
+use crate::journal::notice;
+use crate::node::message::DiskRequest;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::remote::catalog;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::{View, find_layout};
 
 /// Longer than a reboot with a firmware update.
 pub const DEFAULT_DELAY: Delay = Delay(Some(30 * 60));

@@ -5,9 +5,12 @@ use palisade_api::types::Pool;
 use palisade_os::human;
 
 use super::candidates::Group;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
-use crate::manage::storage;
+use crate::journal::notice;
+use crate::node::inventory::local;
+use crate::node::message::Task;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::remote::nodes::Nodes;
+use crate::storage;
 
 /// List the storage pools on this node
 #[derive(Debug, clap::Args)]
@@ -29,35 +32,13 @@ pub fn run(args: &Args) -> Result<()> {
         return Ok(());
     }
     if pools.is_empty() {
-        super::notice(&format!("palisade volume: {}.", storage::no_pool()));
+        notice(&format!("palisade volume: {}.", storage::no_pool()));
     }
     for Pool { node, name, place, free, size, .. } in pools {
         let node = if args.all_nodes { format!("{node}: ") } else { String::new() };
         println!("{node}{name}: {} of {} free ({place})", human::size(free), human::size(size));
     }
     Ok(())
-}
-
-/// One pool of this node, or all.
-pub fn local(name: Option<&str>) -> Result<Vec<Pool>> {
-    let pools = match name {
-        Some(name) => [(name.to_owned(), storage::choose(Some(name))?)].into(),
-        None => storage::all()?,
-    };
-    let (default, mut rows) = (storage::choose(None).ok(), Vec::new());
-    for (name, pool) in pools {
-        let space = pool.space()?;
-        rows.push(Pool {
-            node: palisade_os::hostname(),
-            name,
-            place: pool.to_string(),
-            free: space.free,
-            size: space.total,
-            zeroed: pool.is_zeroed().unwrap_or(false),
-            default: default.as_ref() == Some(&pool),
-        });
-    }
-    Ok(rows)
 }
 
 fn of_group() -> Result<Vec<Pool>> {

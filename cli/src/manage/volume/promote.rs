@@ -7,14 +7,17 @@ use palisade_control::{DiskState, LagStatus, ResourceStatus, Role};
 use palisade_roster::{NodeMask, Roster};
 
 use super::members::wait_synced;
-use super::view::View;
-use super::{check_unused, edit, is_connected, is_open, split_brain_error, wait, wait_unused};
+use super::{check_unused, split_brain_error, wait, wait_unused};
+use crate::config::edit;
+use crate::example::volume::Volume;
 use crate::inspect::lag;
-use crate::manage::dry_run;
-use crate::manage::example::volume::Volume;
-use crate::manage::remote::message::Task;
-use crate::manage::service::placement::ServiceNodes;
-use crate::manage::{confirmed, notice};
+use crate::journal::notice;
+use crate::manage::confirmed;
+use crate::node::message::Task;
+use crate::node::state::{is_connected, is_open};
+use crate::remote::dry_run;
+use crate::remote::service::placement::ServiceNodes;
+use crate::remote::view::View;
 
 /// How long the other site may take to give up its votes.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);

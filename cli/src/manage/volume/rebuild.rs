@@ -7,15 +7,19 @@ use palisade_plan::placement::{self, Members, Remedy};
 use palisade_record::volume::Policy;
 
 use super::candidates::{self, Group};
-use super::layout::PEERS_MAX;
-use super::members::{self, Newcomer, Plan, Request};
+use super::members::{self, Plan, Request};
 use super::placement::untaken_disk;
-use super::view::View;
-use super::{is_in_use, is_up_to_date, notice, stale_disk};
-use crate::manage::errors::Errors;
-use crate::manage::remote::catalog;
-use crate::manage::remote::message::{Change, DiskRequest, Facts, Task};
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
+use super::stale_disk;
+use crate::config::layout::PEERS_MAX;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::degraded::Newcomer;
+use crate::node::message::{Change, DiskRequest, Facts, Task};
+use crate::node::state::{is_in_use, is_up_to_date};
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::remote::catalog;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::View;
 
 /// Replace the lost nodes of a volume now, and add the replicas that its policy asks for
 ///

@@ -3,10 +3,10 @@
 use anyhow::{Result, ensure};
 
 use super::members::{self, Plan, Request};
-use super::view::View;
-use super::{lock_holder, notice};
+use crate::journal::notice;
 use crate::manage::check_spelling;
-use crate::manage::remote::catalog;
+use crate::remote::catalog;
+use crate::remote::view::{View, lock_holder};
 
 /// Remove a replica or a tiebreaker from a volume, and delete its copy
 ///

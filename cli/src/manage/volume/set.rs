@@ -1,27 +1,21 @@
 //! `palisade volume set`.
 
-use std::io::{self, Read};
-
-use anyhow::{Context, Result, anyhow, bail};
-use palisade_conf::lint::{Report, Severity};
-use palisade_conf::options::{self, Class, Kind, OptionSpec};
-use palisade_conf::{FileSource, Source};
+use anyhow::{Result, anyhow, bail};
+use palisade_conf::options::{self, Class};
 use palisade_control::{ResourceStatus, Role};
-use serde::{Deserialize, Serialize};
 
-use super::edit::{self, Edit};
-use super::layout::quoted;
-use super::view::View;
-use super::{CONNECT_TIMEOUT, is_connected, is_up_to_date, lock_holder, notice, wait};
-use crate::inspect::lint;
-use crate::manage::errors::Errors;
-use crate::manage::example::volume::Volume;
-use crate::manage::remote::message::{Change, Task};
-use crate::manage::remote::node::tasks;
-use crate::manage::{service, tls};
-use crate::output::suggestion;
-
-const SECRET_BYTES_MAX: u64 = 4096;
+use super::{CONNECT_TIMEOUT, wait};
+use crate::config::edit::{self, Edit};
+use crate::errors::Errors;
+use crate::example::volume::Volume;
+use crate::inspect::lint::edits::Finding;
+use crate::journal::notice;
+use crate::node::message::{Change, Task};
+use crate::node::options::{Setting, is_tuning};
+use crate::node::service::handover;
+use crate::node::state::{all_up_to_date, is_connected, is_up_to_date};
+use crate::remote::view::{View, lock_holder};
+use crate::remote::{self, nodes};
 
 /// Change options of a volume on all its nodes
 ///
@@ -45,19 +39,6 @@ pub struct Args {
     /// The nodes to ask if this one does not have the volume.
     #[arg(skip)]
     pub via: Vec<String>,
-}
-
-/// What lint says about the changed configuration, and did not say before.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Finding {
-    is_error: bool,
-    text: String,
-}
-
-struct Setting {
-    spec: &'static OptionSpec,
-    /// As it is written in the file.
-    value: Option<String>,
 }
 
 /// Runs the checks, and changes nothing.
@@ -116,101 +97,6 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Whether an edit only changes the speed of a resync. That is allowed while another command waits for one.
-pub fn is_tuning(edit: &Edit) -> bool {
-    matches!(edit, Edit::Set { option, .. } if option == "resync-rate" || option.starts_with("c-"))
-}
-
-impl Setting {
-    fn parse(text: &str) -> Result<Self> {
-        let Some((key, value)) = text.split_once('=') else {
-            bail!("invalid setting '{}'; use KEY=VALUE, or 'KEY=' to remove an option", text.escape_debug());
-        };
-        let spec = find(key)?;
-        if spec.name == "size" {
-            bail!("'size' cannot be set; use 'palisade volume grow'");
-        }
-        let value = match value {
-            "" => return Ok(Self { spec, value: None }),
-            "-" if spec.is_secret() => read_secret()?,
-            _ if spec.is_secret() => {
-                bail!("other users can see a command line; use '{key}=-' and type the secret")
-            }
-            value => value.to_owned(),
-        };
-        if value.contains(char::is_control) || spec.validate(&value).is_err() {
-            let shown = if spec.is_secret() { String::new() } else { format!(" '{}'", value.escape_debug()) };
-            bail!("invalid value{shown} for '{key}'; expected: {}", spec.values());
-        }
-        let is_plain = !matches!(spec.kind, Kind::Text { .. })
-            && value.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-        Ok(Self { spec, value: Some(if is_plain { value } else { quoted(&value) }) })
-    }
-
-    fn edit(&self) -> Edit {
-        let (section, option) = (self.spec.class.section().to_owned(), self.spec.name.to_owned());
-        Edit::Set { section, option, value: self.value.clone() }
-    }
-
-    fn shown(&self) -> String {
-        match &self.value {
-            Some(_) if self.spec.is_secret() => format!("{} is set", self.spec.name),
-            Some(value) => format!("{} is {value}", self.spec.name),
-            None => format!("{} is not set", self.spec.name),
-        }
-    }
-}
-
-/// The shortest key that names an option.
-pub fn key_of(spec: &OptionSpec) -> String {
-    if find(spec.name).is_ok() {
-        spec.name.to_owned()
-    } else {
-        format!("{}.{}", spec.class.section(), spec.name)
-    }
-}
-
-/// Checks a setting of a definition, and returns its shortest key.
-pub fn checked_key(key: &str, value: &str) -> Result<String> {
-    if find(key)?.is_secret() {
-        bail!("a definition has no secrets; set '{key}' with 'palisade volume set'");
-    }
-    Ok(key_of(Setting::parse(&format!("{key}={value}"))?.spec))
-}
-
-/// The option that `NAME` or `SECTION.NAME` stands for.
-fn find(key: &str) -> Result<&'static OptionSpec> {
-    let (section, name) = key.split_once('.').map_or((None, key), |(section, name)| (Some(section), name));
-    let is_settable = |spec: &&OptionSpec| {
-        !matches!(spec.class, Class::Proxy | Class::Global) && !spec.name.starts_with('_')
-    };
-    let all = || options::table().iter().filter(is_settable);
-    let mut found = all()
-        .filter(|spec| spec.name == name && section.is_none_or(|section| section == spec.class.section()));
-    let Some(spec) = found.next() else {
-        let hint = suggestion(name, all().map(|spec| spec.name));
-        bail!("unknown option '{}'.{hint} See 'man palisade-drbd.conf'", key.escape_debug());
-    };
-    match found.find(|other| other.class.section() != spec.class.section()) {
-        Some(other) => bail!(
-            "'{name}' is ambiguous; use {}.{name} or {}.{name}",
-            spec.class.section(),
-            other.class.section()
-        ),
-        None => Ok(spec),
-    }
-}
-
-fn read_secret() -> Result<String> {
-    let mut text = String::new();
-    io::stdin()
-        .take(SECRET_BYTES_MAX)
-        .read_to_string(&mut text)
-        .context("cannot read the secret from standard input")?;
-    let secret = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if secret.is_empty() { Err(anyhow!("standard input has no secret")) } else { Ok(secret.to_owned()) }
-}
-
 fn check(view: &View, settings: &[Setting], edits: &[Edit], text: &str, force: bool) -> Result<()> {
     let (name, mut reasons) = (view.name(), Errors::default());
     let task = Task::LintEdits { name: name.to_owned(), edits: edits.to_vec() };
@@ -232,7 +118,7 @@ fn check(view: &View, settings: &[Setting], edits: &[Edit], text: &str, force: b
     if view.is_service() {
         let [before, after] =
             [&view.text, text].map(|text| Volume::of_text(name, edit::section(name, text)?));
-        reasons.ok(service::check_options_kept(&before?, &after?));
+        reasons.ok(handover::check_options_kept(&before?, &after?));
     }
     let is_used = view.states.iter().any(|(_, state)| state.role == Role::Primary);
     for setting in
@@ -244,52 +130,12 @@ fn check(view: &View, settings: &[Setting], edits: &[Edit], text: &str, force: b
         ));
     }
     if view.uses_tls(text) {
-        reasons.ok(tls::provide::check(&view.nodes, |_| true));
+        reasons.ok(remote::certificates::check(&view.nodes, |_| true));
     }
     if !reasons.is_empty() {
         reasons.push(anyhow!("nothing was changed"));
     }
     reasons.check()
-}
-
-/// The files of this node, with one of them changed.
-struct Edited(String, String);
-
-impl Source for Edited {
-    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        if self.canonical(path) == self.0 { Ok(self.1.clone().into_bytes()) } else { FileSource.read(path) }
-    }
-
-    fn glob(&self, pattern: &str) -> Vec<String> {
-        FileSource.glob(pattern)
-    }
-
-    fn canonical(&self, path: &str) -> String {
-        FileSource.canonical(path)
-    }
-}
-
-/// Runs on each node. A missing certificate is no finding, because the command installs it.
-pub fn lint(name: &str, edits: &[Edit]) -> Result<Vec<Finding>> {
-    let main = palisade_conf::default_file("/etc", &FileSource).context("/etc/drbd.conf not found")?;
-    let (path, text) = tasks::file(name)?;
-    let edited = Edited(FileSource.canonical(&path.to_string_lossy()), edit::apply(name, &text, edits)?);
-    let [before, after]: [Report; 2] =
-        [&FileSource as &dyn Source, &edited].map(|source| lint::of_source(&main, source));
-    let has_certificate = !tls::node_files::report(&palisade_os::hostname()).used.is_empty();
-    let new = after.findings.into_iter().filter(|found| {
-        let is_known = before
-            .findings
-            .iter()
-            .any(|known| known.rule.name == found.rule.name && known.message == found.message);
-        let matters = found.rule.severity != Severity::Advice || found.rule.name == "no-guarantee";
-        matters && !is_known && (has_certificate || found.rule.name != "tls-certificate")
-    });
-    let finding = |found: palisade_conf::lint::Found| Finding {
-        is_error: found.rule.severity == Severity::Error,
-        text: format!("{} [{}]", found.message.trim_end_matches('.'), found.rule.name) + ".",
-    };
-    Ok(new.map(finding).collect())
 }
 
 fn print_changes(before: &str, after: &str) {
@@ -325,7 +171,7 @@ fn reconnect(view: &View, uses_tls: bool) -> Result<()> {
     for (host, _) in states {
         let node = view.nodes.get(host)?;
         for peer in view.layout.hosts().into_iter().filter(|peer| view.nodes.has(peer)) {
-            if !super::state(node, name)?.is_some_and(|state| is_stale(&state, &peer)) {
+            if !nodes::state(node, name)?.is_some_and(|state| is_stale(&state, &peer)) {
                 continue;
             }
             if !is_whole && !is_safe {
@@ -345,43 +191,11 @@ fn reconnect(view: &View, uses_tls: bool) -> Result<()> {
             )?;
             for (host, before) in &view.states {
                 let is_restored = |state: &ResourceStatus| {
-                    (is_up_to_date(state) || !is_up_to_date(before))
-                        && (!is_whole || super::all_up_to_date(state))
+                    (is_up_to_date(state) || !is_up_to_date(before)) && (!is_whole || all_up_to_date(state))
                 };
                 wait(view.nodes.get(host)?, name, "the resync", Some(10 * CONNECT_TIMEOUT), is_restored)?;
             }
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_setting_is_checked_and_quoted() {
-        let parsed = |text| {
-            Setting::parse(text)
-                .map(|one| (one.spec.class.section(), one.value))
-                .map_err(|why| why.to_string())
-        };
-        assert_eq!(parsed("c-max-rate=200M").unwrap(), ("disk", Some("200M".to_owned())));
-        assert_eq!(parsed("net.tls=").unwrap(), ("net", None));
-        assert_eq!(
-            parsed(r#"split-brain=a "b"; }"#).unwrap(),
-            ("handlers", Some(r#""a \"b\"; }""#.to_owned()))
-        );
-        for (text, why) in [
-            ("tls", "use KEY=VALUE"),
-            ("protocl=C", "Did you mean 'protocol'?"),
-            ("protocol=D", "expected: "),
-            ("split-brain=a\nb", "invalid value"),
-            ("size=1G", "volume grow"),
-            ("shared-secret=hunter2", "use 'shared-secret=-'"),
-        ] {
-            let error = parsed(text).unwrap_err();
-            assert!(error.contains(why) && !error.contains("hunter2"), "{error}");
-        }
-    }
 }

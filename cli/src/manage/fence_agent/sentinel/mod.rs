@@ -16,16 +16,16 @@ use palisade_os::{Deadline, file};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::quorum::watch::{Membership, Watch};
 
-use super::local::{self, Report};
-use super::rehearsal;
-use crate::manage::cluster::corosync::Conf;
-use crate::manage::notice;
-use crate::manage::pacemaker::stored_cib;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::tool;
-use crate::manage::remote::nodes::{Node, is_local};
+use crate::cib::{has_fence_agent, stored_cib};
+use crate::config::is_local;
+use crate::journal::notice;
+use crate::node::cluster::corosync::Conf;
+use crate::node::fence::Report;
+use crate::node::message::Task;
+use crate::node::{fence as local, tool};
+use crate::remote::fence_rehearsal;
+use crate::remote::nodes::Node;
 
-const UNIT: &str = "palisade-sentinel.service";
 const DIRECTORY: &str = "/run/palisade-sentinel";
 const INTERVAL: Duration = Duration::from_millis(500);
 /// For Corosync, an engine or the peers to answer.
@@ -34,23 +34,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const SUSPICION: Duration = Duration::from_secs(5);
 /// Finds a fence that has left no other trace.
 const ROUTINE: Duration = Duration::from_secs(30);
-
-pub fn is_missing() -> bool {
-    tool::has_systemd() && !tool::unit_is("is-active", UNIT)
-}
-
-pub fn is_masked() -> bool {
-    tool::run("systemctl", &["show", "--value", "--property=LoadState", UNIT])
-        .is_ok_and(|state| state.trim() == "masked")
-}
-
-/// Starts the sentinel unless it runs. Pacemaker unfences each node that joins, so this reaches every node.
-pub fn start() {
-    if is_missing() {
-        // An administrator may have masked it.
-        let _ = tool::run("systemctl", &["start", "--no-block", UNIT]);
-    }
-}
 
 /// Exists once the running Pacemaker has been seen unfenced. Until then, a fence is one from before its start.
 fn admission() -> PathBuf {
@@ -151,7 +134,7 @@ fn pacemaker_runs() -> bool {
 fn managed_cib() -> Option<Cib> {
     let cib = Cib::parse(&stored_cib()?).ok()?;
 
-    (super::is_used(&cib) && cib.switch("stonith-enabled") && !cib.is_on("maintenance-mode")).then_some(cib)
+    (has_fence_agent(&cib) && cib.switch("stonith-enabled") && !cib.is_on("maintenance-mode")).then_some(cib)
 }
 
 /// False once an administrator has stopped Pacemaker, which must then stay stopped. One that gave up leaves its volumes up.
@@ -192,7 +175,7 @@ fn ask_peers<T: Send + 'static>(
     question: impl Fn(&Node) -> Result<T> + Clone + Send + 'static,
 ) -> impl Iterator<Item = T> {
     let peers = conf.node_names().into_iter().filter(|node| !is_local(node)).collect();
-    rehearsal::ask(peers, Deadline::after(2 * TIMEOUT), question).filter_map(|(_, answer)| answer.ok())
+    fence_rehearsal::ask(peers, Deadline::after(2 * TIMEOUT), question).filter_map(|(_, answer)| answer.ok())
 }
 
 #[cfg(test)]

@@ -8,14 +8,15 @@ use palisade_os::{Deadline, child, file};
 use palisade_pacemaker::cib::Cib;
 
 use super::{DIRECTORY, INTERVAL, ask_peers};
+use crate::cib::primitives;
+use crate::config::is_local;
 use crate::drbd_tools::adm::parallel::parallel_map;
-use crate::manage::cluster::corosync::Conf;
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::pacemaker::{Pacemaker, primitives};
-use crate::manage::remote::node::{inventory, tool};
-use crate::manage::remote::nodes::is_local;
-use crate::manage::service::Service;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::cluster::corosync::Conf;
+use crate::node::service::in_cluster::Service;
+use crate::node::{inventory, tool};
+use crate::remote::pacemaker::Pacemaker;
 
 /// The others may need this node's vote before they can fence it.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use palisade_os::file::{self, failed};
 
-use crate::manage::remote::node::tool;
-use crate::manage::service::files::Contents;
+use crate::node::service::files::Contents;
+use crate::node::tool;
 
 const LIO_TARGETS: &str = "/sys/kernel/config/target/iscsi";
 const TGTD_SOCKET: &str = "/run/tgtd/socket.0";

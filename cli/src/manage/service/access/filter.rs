@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 
-use crate::manage::example::volume::id;
-use crate::manage::remote::node::tool;
+use crate::example::volume::id;
+use crate::node::tool;
 
 fn table(service: &str) -> String {
     format!("table inet {}", id("palisade_access", service))

@@ -10,13 +10,12 @@ use anyhow::{Context, Result, anyhow, ensure};
 use palisade_os::file;
 use palisade_pacemaker::{Environment, ExitCode, ocf};
 
-use super::files::{Contents, File};
-use super::{pg_hba, settings};
-use crate::manage::errors::Errors;
-use crate::manage::volume::layout::check_name;
+use super::settings;
+use crate::config::layout::check_name;
+use crate::errors::Errors;
+use crate::node::service::files::{Contents, File};
+use crate::node::service::pg_hba;
 use crate::output::print;
-
-pub const NAME: &str = "access";
 
 struct Agent<'e> {
     environment: &'e Environment,

@@ -4,10 +4,10 @@ use anyhow::{Result, bail, ensure};
 use palisade_plan::definition::{Service, Volume};
 
 use super::{Args, KindArgs, plan};
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::nodes::Node;
+use crate::config::network::Network;
 use crate::manage::service::settings::Options;
-use crate::manage::volume::placement::Network;
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
 
 impl Args {
     /// The service on a volume that exists. Fails for the combinations that the command line rejects.

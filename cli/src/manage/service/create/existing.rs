@@ -4,15 +4,19 @@ use anyhow::{Context, Result, anyhow};
 use palisade_pacemaker::cib::Cib;
 
 use super::Args;
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::{Pacemaker, primitives};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::service::kind::Kind;
-use crate::manage::service::requirements::Question;
-use crate::manage::service::settings::Settings;
-use crate::manage::service::{Service, list, local, read_files};
+use crate::cib::primitives;
+use crate::errors::Errors;
+use crate::inspect::status::service;
 use crate::manage::volume::create::{self, Existing};
+use crate::node::message::Task;
+use crate::node::service as local;
+use crate::node::service::in_cluster::Service;
+use crate::node::service::kind::Kind;
+use crate::node::service::requirements::Question;
+use crate::node::service::settings::Settings;
+use crate::remote::nodes::Nodes;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::read_files;
 
 /// Fails for each difference.
 pub fn check(args: &Args, question: &Question, cib: &Cib, nodes: &Nodes) -> Result<()> {
@@ -96,7 +100,7 @@ fn differences(args: &Args, question: &Question, cib: &Cib, service: &Service) -
 }
 
 pub fn report(name: &str, pacemaker: Pacemaker<'_>) -> Result<()> {
-    let row = list::row(Service::find(&pacemaker.cib()?, name)?, &pacemaker.status()?);
+    let row = service::row(Service::find(&pacemaker.cib()?, name)?, &pacemaker.status()?);
     println!("{name}: already exists ({}); nothing was changed", row.state);
     Ok(())
 }

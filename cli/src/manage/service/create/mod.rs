@@ -2,29 +2,33 @@
 
 mod defined;
 mod existing;
-pub(super) mod plan;
+pub mod plan;
 
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
 use palisade_os::human;
 
-use super::data::Preparation;
 use super::delete::{delete_volume, remove_from_cluster};
-use super::kind::Kind;
-use super::local::{self, Intent};
-use super::owner::Owner;
-use super::{Service, access, everywhere, settings};
-use crate::manage::errors::Errors;
-use crate::manage::example::{self, Format, catalogue};
-use crate::manage::notice;
-use crate::manage::pacemaker::{self, Pacemaker};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Node, Nodes};
-use crate::manage::volume::placement::Network;
-use crate::manage::volume::{self, size};
+use super::{access, settings};
+use crate::config::network::Network;
+use crate::config::size;
+use crate::errors::Errors;
+use crate::example::{self, Format, catalogue};
+use crate::journal::notice;
+use crate::manage::volume;
+use crate::node::message::Task;
+use crate::node::service::Intent;
+use crate::node::service::data::Preparation;
+use crate::node::service::in_cluster::Service;
+use crate::node::service::kind::Kind;
+use crate::node::service::owner::Owner;
+use crate::node::{pacemaker, service as local};
 use crate::output::print;
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Node, Nodes};
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::{self, everywhere};
 use plan::Plan;
 
 /// Create a service on a new or existing volume, and wait until it answers
@@ -206,8 +210,8 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
     let node = service.wait_started(pacemaker, &before)?;
     // Clients can reach it from now on, so the volume may hold data that exists nowhere else.
     created.volume = false;
-    super::sessions::wait_listening(nodes, &service, &node)?;
-    super::sessions::warn_of_refused_clients(nodes.get(&node)?, question);
+    sessions::wait_listening(nodes, &service, &node)?;
+    sessions::warn_of_refused_clients(nodes.get(&node)?, question);
     if let Some(endpoint) = service.endpoint().filter(|_| question.settings.allow.is_empty()) {
         let failed = nodes
             .chosen::<Option<String>>(|from| from != node, &Task::Service(local::Task::Probe(endpoint)))?;

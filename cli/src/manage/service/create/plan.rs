@@ -10,29 +10,34 @@ use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 
 use super::{Args, existing};
-use crate::manage::errors::Errors;
-use crate::manage::example::cluster::{Cluster, Resource};
-use crate::manage::example::params::{self, Address, Overrides, Params};
-use crate::manage::example::volume::Volume;
-use crate::manage::example::{self, catalogue, shell_word, xml};
-use crate::manage::guard;
-use crate::manage::pacemaker::{self, Pacemaker, primitives};
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::node::tasks;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::service::container::{self, Container};
-use crate::manage::service::kind::{self, Kind};
-use crate::manage::service::local::{self, Intent};
-use crate::manage::service::owner::Owner;
-use crate::manage::service::requirements::{self, Findings, Question};
-use crate::manage::service::settings::{self, Settings};
-use crate::manage::service::vhost;
-use crate::manage::service::{Service, corosync_ms, handover, read_files};
-use crate::manage::volume::layout::check_name;
-use crate::manage::volume::leftover;
-use crate::manage::volume::view::find_layout;
-use crate::manage::volume::{create, is_open, is_up_to_date, placement};
-use crate::manage::{check_spelling, cluster, fence_agent, lock_holder, notice};
+use crate::cib::{self, primitives};
+use crate::config::layout::check_name;
+use crate::errors::Errors;
+use crate::example::cluster::{Cluster, Resource};
+use crate::example::params::{self, Address, Overrides, Params};
+use crate::example::volume::Volume;
+use crate::example::{self, catalogue, shell_word, xml};
+use crate::journal::notice;
+use crate::manage::service::settings;
+use crate::manage::volume::create;
+use crate::manage::{check_spelling, cluster};
+use crate::node::fence::verdict;
+use crate::node::message::{Facts, Task};
+use crate::node::service::container::{self, Container};
+use crate::node::service::in_cluster::Service;
+use crate::node::service::kind::{self, Kind};
+use crate::node::service::owner::Owner;
+use crate::node::service::requirements::{self, Findings, Question};
+use crate::node::service::settings::Settings;
+use crate::node::service::{Intent, handover, vhost};
+use crate::node::state::{is_open, is_up_to_date};
+use crate::node::{pacemaker, service as local, tasks};
+use crate::remote::leftovers;
+use crate::remote::nodes::Nodes;
+use crate::remote::operation::lock_holder;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::{self, corosync_ms, read_files};
+use crate::remote::view::{self, find_layout};
 
 const DEFINITION_BYTES_MAX: u64 = 1 << 20;
 
@@ -79,7 +84,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     };
     let (nodes, mut reasons) =
         Nodes::reach(&(&members | &remote), &lock_holder(&format!("service create {name}")).of(&[name]));
-    leftover::check(&nodes, name)?;
+    leftovers::check(&nodes, name)?;
     let (cib, command) = (pacemaker.cib()?, command_line(args));
     let is_resumed = is_resumed(&nodes, name, &command)?;
     let is_loaded = Service::find(&cib, name).is_ok();
@@ -95,7 +100,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
         &replicas,
     ));
     let facts = nodes.survey::<Facts>(&Task::Inspect { name: name.clone(), disk: None }, &mut reasons);
-    reasons.ok(guard::check_finished_on(name, &facts));
+    reasons.ok(view::check_finished_on(name, &facts));
     let is_complete = facts.iter().all(|(_, facts)| facts.volume.is_some() && facts.unfinished.is_none());
     let volume_args = volume_args.filter(|_| !(is_resumed && is_complete));
     let mut first = replicas.first().cloned().unwrap_or_default();
@@ -136,8 +141,8 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
             (Volume::of_text(name, &text)?, text)
         }
     };
-    if fence_agent::is_used(&cib) && !volume.has("options", "quorum", "majority") {
-        return Err(fence_agent::unsuitable(name));
+    if cib::has_fence_agent(&cib) && !volume.has("options", "quorum", "majority") {
+        return Err(verdict::unsuitable(name));
     }
     let token_ms = corosync_ms(pacemaker, "token")?;
     handover::edited(&volume, &text, token_ms)?;
@@ -336,7 +341,7 @@ fn check_existing(
     let name = &args.name;
     let mut reasons = Errors::default();
     let layout = facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
-    reasons.extend(layout.and_then(|layout| placement::check_same_volume(&layout, facts).err()));
+    reasons.extend(layout.and_then(|layout| view::check_same_volume(&layout, facts).err()));
     for (node, facts) in facts {
         if facts.unfinished.is_some() {
             reasons.push(anyhow!(
@@ -349,7 +354,7 @@ fn check_existing(
         }
     }
     if is_resumed && args.dry_run.is_none() && reasons.is_empty() {
-        crate::manage::service::everywhere(nodes, local::Task::Release(name.to_owned()))?;
+        sessions::everywhere(nodes, local::Task::Release(name.to_owned()))?;
         // A node that has rebooted since the handover does not start the volume.
         nodes.chosen::<()>(|_| true, &Task::Service(local::Task::Up(name.to_owned())))?;
     }

@@ -9,15 +9,17 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde::Serialize;
 
 use super::move_service::{choose_target, restart_on};
-use super::settings::Settings;
-use super::{Service, check_restart, corosync_ms, lock};
-use crate::manage::errors::Errors;
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::node::inventory;
-use crate::manage::remote::nodes::Node;
-use crate::manage::volume::placement::Network;
-use crate::manage::{cluster, notice};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::cluster;
+use crate::node::inventory;
+use crate::node::service::in_cluster::Service;
+use crate::node::service::settings::Settings;
 use crate::output::print;
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
+use crate::remote::service::sessions::{check_restart, corosync_ms, lock};
 use client::Client;
 
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,7 +8,7 @@ use palisade_control::render::plain;
 use palisade_os::human;
 
 use super::plan::{METADATA, Unit};
-use crate::manage::errors::Errors;
+use crate::errors::Errors;
 
 /// The value of `--keep`.
 #[derive(Clone, Debug)]

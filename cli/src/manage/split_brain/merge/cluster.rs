@@ -5,14 +5,13 @@ use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
 use serde::de::DeserializeOwned;
 
-use super::blocks::{self, Sectors};
-use super::local::Step;
-use super::plan::{self, Survey, Unit};
-use super::record::Record;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::Task;
+use super::plan::{self, Unit};
+use crate::errors::Errors;
+use crate::guard::merge::{Record, Sectors};
 use crate::manage::split_brain::divergence::Sides;
-use crate::manage::split_brain::side::Side;
+use crate::node::merge::{Step, Survey, blocks};
+use crate::node::message::Task;
+use crate::node::split_brain::Side;
 use crate::progress::Counter;
 
 pub struct Cluster {

@@ -5,15 +5,14 @@ use std::sync::mpsc;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_control::{ConnectionState, Role};
 
-use super::blocks::{self, Sectors};
 use super::choice::Plan;
 use super::cluster::Cluster;
-use super::local::Step;
-use super::record::{Job, Record};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::message::Task;
+use crate::errors::Errors;
+use crate::guard::merge::{Job, Record, Sectors};
+use crate::journal::notice;
 use crate::manage::split_brain::recovery;
+use crate::node::merge::{Step, blocks};
+use crate::node::message::Task;
 use crate::progress::Counter;
 
 /// Stops all use of the resource and saves the copies. It changes no data.

@@ -5,35 +5,30 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`contents`], [`lvm`] | find the partitions and logical volumes |
 //! | [`plan`] | decides what can be taken separately, and who wrote it |
 //! | [`choice`] | shows that, and asks about conflicts |
 //! | [`job`] | carries it out, or undoes it |
-//! | [`record`] | what survives an interruption |
-//! | [`cluster`], [`local`] | the two ends of the sessions |
-//! | [`blocks`] | sets of sectors, and I/O on them |
+//! | [`cluster`] | the sessions |
+//!
+//! [`crate::node::merge`] runs on each node, and [`crate::guard::merge`] is what survives an interruption.
 
-mod blocks;
 mod choice;
 mod cluster;
-mod contents;
 mod job;
-pub mod local;
-mod lvm;
 mod plan;
-pub mod record;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_conf::hostnames_equal;
 
 use super::divergence::Sides;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::Task;
-use crate::manage::{confirmed, notice};
+use crate::errors::Errors;
+use crate::guard::merge::{self, Job, Record};
+use crate::journal::notice;
+use crate::manage::confirmed;
+use crate::node::merge::Step;
+use crate::node::message::Task;
 use choice::{Keep, Plan};
 use cluster::Cluster;
-use local::Step;
-use record::{Job, Record};
 
 /// Keep the changes of both sides, if they are in different logical volumes or partitions
 ///
@@ -140,7 +135,7 @@ fn resume(cluster: &Cluster, mut job: Job, records: &[(String, Record)], args: &
     }
     job.choices.iter().for_each(|(unit, node)| println!("{unit}: from {node}"));
     if args.dry_run {
-        notice(&format!("{}.", record::refusal(name)));
+        notice(&format!("{}.", merge::refusal(name)));
         return Ok(());
     }
     notice(&format!("{name}: continuing the interrupted merge"));
@@ -157,7 +152,7 @@ fn resume(cluster: &Cluster, mut job: Job, records: &[(String, Record)], args: &
 fn complete(cluster: &Cluster, job: &mut Job) -> Result<()> {
     let guarded = Vec::from_iter(cluster.nodes().cloned());
     let done = job::write(cluster, job).and_then(|()| job::finish(cluster, job, &guarded));
-    Ok(done.map_err(|why| Errors::from(why).and(record::refusal(&cluster.name)))?)
+    Ok(done.map_err(|why| Errors::from(why).and(merge::refusal(&cluster.name)))?)
 }
 
 /// Reports everything that is in the way. `copied` are the nodes that have to save a copy.

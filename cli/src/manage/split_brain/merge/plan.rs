@@ -5,26 +5,13 @@
 //! metadata never describes data that was not taken with it.
 
 use anyhow::Result;
-use serde::{Deserialize, Serialize};
 
-use super::blocks::{self, Extent, Sectors};
-use super::contents::Part;
+use crate::guard::merge::Sectors;
+use crate::node::merge::Survey;
+use crate::node::merge::blocks::{self, Extent};
 
 /// The name of the unit for everything that is not decided alone.
 pub const METADATA: &str = "metadata";
-
-/// What one side has.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Survey {
-    pub volumes: Vec<Extent>,
-    /// For each volume, the data generation that `marked` counts from.
-    pub ancestors: Vec<u64>,
-    /// Some volume has a later generation.
-    pub has_written: bool,
-    pub parts: Vec<Part>,
-    /// The bitmap. It has everything that this side wrote, and after a crash also the activity log.
-    pub marked: Sectors,
-}
 
 /// Sectors that are all taken from one side.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +97,7 @@ fn is_prefix(short: &[Extent], long: &[Extent]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::merge::contents::Part;
 
     type Layout<'l> = &'l [(&'l str, &'l [(u64, u64)])];
 

@@ -4,15 +4,16 @@
 use anyhow::{Result, bail, ensure};
 
 use super::Args;
-use crate::manage::cluster::listed;
-use crate::manage::guard;
-use crate::manage::remote::catalog;
-use crate::manage::remote::message::{DiskRequest, Facts, Task};
-use crate::manage::remote::node::tasks;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::volume::layout::Layout;
-use crate::manage::volume::restore::Kind;
-use crate::manage::volume::{edit, interrupted, placement, size};
+use crate::config::layout::Layout;
+use crate::config::{edit, size};
+use crate::guard;
+use crate::guard::restore::Kind;
+use crate::manage::volume::placement;
+use crate::node::message::{DiskRequest, Facts, Task};
+use crate::node::{interrupted, tasks};
+use crate::output::listed;
+use crate::remote::nodes::Nodes;
+use crate::remote::{catalog, view};
 
 const ID_PREFIX: &str = "# ID of the origin: ";
 
@@ -83,11 +84,11 @@ pub fn find(args: &Args, nodes: &Nodes, facts: &[(String, Facts)]) -> Result<Ear
         }
     }
     let Some((layout, bytes)) = found else { return Ok(Earlier::Nothing) };
-    placement::check_same_volume(&layout, facts)?;
+    view::check_same_volume(&layout, facts)?;
     check_placed(args, nodes, &layout)?;
     // One node without the guard is enough for it to have data of its own.
     if is_served {
-        return guard::check_finished_on(new, facts).map(|()| Earlier::Finished(layout));
+        return view::check_finished_on(new, facts).map(|()| Earlier::Finished(layout));
     }
     ensure!(
         layout.hosts() == nodes.names(),

@@ -4,13 +4,15 @@ use anyhow::{Context, Result, ensure};
 use palisade_control::Role;
 
 use super::Args;
-use crate::manage::notice;
-use crate::manage::remote::nodes::Node;
-use crate::manage::volume::layout::Layout;
-use crate::manage::volume::seed::Step;
+use crate::config::layout::Layout;
+use crate::journal::notice;
 use crate::manage::volume::snapshot::{self, source};
-use crate::manage::volume::view::View;
-use crate::manage::volume::{create, is_connected, is_up_to_date, moment, reader, volume_bytes};
+use crate::manage::volume::{create, moment};
+use crate::node::reader;
+use crate::node::seed::Step;
+use crate::node::state::{is_connected, is_up_to_date, volume_bytes};
+use crate::remote::nodes::Node;
+use crate::remote::view::View;
 
 pub struct Origin<'o> {
     args: &'o Args,

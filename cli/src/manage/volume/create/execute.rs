@@ -7,17 +7,18 @@ use anyhow::Result;
 use palisade_control::{Guarantee, ResourceStatus, Role};
 
 use super::{Args, Plan};
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::{Change, Facts, IntentRecord, Task};
-use crate::manage::remote::nodes::{Node, Nodes, Unreachable};
-use crate::manage::remote::pending;
-use crate::manage::storage::Disk;
+use crate::config::edit::{self, Edit};
+use crate::config::layout::Layout;
+use crate::errors::Errors;
+use crate::journal::notice;
 use crate::manage::volume::delete::deletion_of_unfinished;
-use crate::manage::volume::edit::{self, Edit};
-use crate::manage::volume::layout::Layout;
-use crate::manage::volume::view::report_pending;
-use crate::manage::volume::{CONNECT_TIMEOUT, all_up_to_date, state, wait, wait_connected};
-use crate::manage::{notice, tls};
+use crate::manage::volume::{CONNECT_TIMEOUT, wait, wait_connected};
+use crate::node::message::{Change, Facts, IntentRecord, Task};
+use crate::node::state::all_up_to_date;
+use crate::remote::nodes::{Node, Nodes, Unreachable, state};
+use crate::remote::view::report_pending;
+use crate::remote::{self, pending};
+use crate::storage::Disk;
 
 const GUARANTEE_TIMEOUT: Duration = Duration::from_secs(2);
 const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
@@ -58,7 +59,7 @@ impl Plan {
             text = text.replacen('\n', &format!("\n{comment}\n"), 1);
         }
         if args.uses_tls {
-            tls::provide::run(nodes, |_| true)?;
+            remote::certificates::run(nodes, |_| true)?;
             text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
         }
         let assume_clean = provision(nodes, &self.layout, text.clone(), &self.facts, seed)

@@ -7,15 +7,17 @@ use palisade_control::ResourceStatus;
 use palisade_os::human;
 
 use super::{Args, inspect_nodes};
-use crate::manage::cluster::listed;
-use crate::manage::errors::Errors;
-use crate::manage::example::volume::Volume;
-use crate::manage::remote::catalog;
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::volume::layout::Layout;
-use crate::manage::volume::{device_bytes, edit, is_up_to_date, placement, size};
-use crate::manage::{guard, service};
+use crate::config::layout::Layout;
+use crate::config::{edit, size};
+use crate::errors::Errors;
+use crate::example::volume::Volume;
+use crate::manage::volume::placement;
+use crate::node;
+use crate::node::message::{Facts, Task};
+use crate::node::state::{device_bytes, is_up_to_date};
+use crate::output::listed;
+use crate::remote::nodes::Nodes;
+use crate::remote::{catalog, view};
 
 pub struct Existing {
     pub layout: Layout,
@@ -38,8 +40,8 @@ impl Existing {
     /// Fails for each difference.
     pub fn check(&self, nodes: &Nodes, args: &Args) -> Result<()> {
         let name = &args.name;
-        guard::check_finished_on(name, &self.facts)?;
-        placement::check_same_volume(&self.layout, &self.facts)?;
+        view::check_finished_on(name, &self.facts)?;
+        view::check_same_volume(&self.layout, &self.facts)?;
         let states = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.clone() }))?;
         let mut found = Errors::default();
         found.ok(self.check_nodes(args));
@@ -107,7 +109,7 @@ impl Existing {
 fn check_filesystem(nodes: &Nodes, current: Option<&str>, name: &str, wanted: &str) -> Result<()> {
     let node = nodes.get(current.context("its file system is unknown while no replica is UpToDate")?)?;
     match node
-        .request::<Option<String>>(&Task::Service(service::local::Task::FindFilesystem(name.to_owned())))?
+        .request::<Option<String>>(&Task::Service(node::service::Task::FindFilesystem(name.to_owned())))?
     {
         Some(kind) if kind == wanted => Ok(()),
         kind => Err(anyhow!("--mkfs is {}, not {wanted}", kind.as_deref().unwrap_or("none"))),

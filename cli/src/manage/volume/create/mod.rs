@@ -13,24 +13,26 @@ use anyhow::{Context, Result, anyhow, bail};
 use palisade_os::clock::unix_millis;
 use palisade_os::human;
 use palisade_plan::units::Delay;
-use palisade_record::volume::{self as entry, Policy};
+use palisade_record::volume as entry;
+use palisade_record::volume::Policy;
 
-use super::degraded::{self, Join};
-use super::edit::Edit;
-use super::members::Newcomer;
-use super::placement::{self, Network, Taken};
-use super::policy;
-use super::size::parse;
-use super::{edit, leftover, lock_holder, notice};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::COMPATIBLE_VERSION;
-use crate::manage::remote::catalog;
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, PlannedDisk, Task};
-use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
-use crate::manage::remote::operation::Holder;
-use crate::manage::volume::layout::{Layout, Member, check_volume_name};
+use super::placement::{self, Taken};
+use super::{degraded, policy};
+use crate::config::edit::{self, Edit};
+use crate::config::is_local;
+use crate::config::layout::{Layout, Member, check_volume_name};
+use crate::config::network::Network;
+use crate::config::size::parse;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::degraded::{Join, Newcomer};
+use crate::node::interrupted;
+use crate::node::message::{COMPATIBLE_VERSION, Change, DiskRequest, Facts, IntentRecord, PlannedDisk, Task};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::{Absent, Node, Nodes};
+use crate::remote::operation::Holder;
+use crate::remote::view::{self, lock_holder};
+use crate::remote::{catalog, dry_run, leftovers};
 pub use execute::execute;
 pub use existing::Existing;
 
@@ -255,7 +257,7 @@ fn create(args: &Args) -> Result<()> {
         (nodes, reasons, args.clone())
     };
     let args = &args;
-    leftover::check(&nodes, &args.name)?;
+    leftovers::check(&nodes, &args.name)?;
     // Proxmox VE, which always passes --allow-degraded, and container engines treat the result as empty and as theirs to delete.
     let must_be_new = args.allow_degraded || args.for_containers;
     if !must_be_new && let Some(existing) = Existing::find(&nodes, args)? {
@@ -305,7 +307,7 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
     let layout = match begun {
         Some((node, begun)) => resumed(args, node, begun).and_then(|layout| {
             let mut conflicts = placement::taken_since(&facts);
-            conflicts.ok(placement::check_same_volume(&layout, &facts));
+            conflicts.ok(view::check_same_volume(&layout, &facts));
             let is_dirty =
                 |(_, facts): &(String, Facts)| matches!(&facts.disk, Some(Ok(disk)) if !disk.is_zeroed);
             if args.sparse && facts.iter().any(is_dirty) {
@@ -414,7 +416,7 @@ fn resumed(args: &Args, node: &str, begun: IntentRecord) -> Result<Layout> {
         notice(&format!("{}: resuming the interrupted operation", layout.name));
         return Ok(begun.layout);
     }
-    Err(super::interrupted::refusal(node, &begun))
+    Err(interrupted::refusal(node, &begun))
 }
 
 fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {

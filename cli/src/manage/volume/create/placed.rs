@@ -5,11 +5,11 @@ use palisade_plan::placement::{Placement, place};
 use palisade_record::volume::Policy;
 
 use super::{Args, Plan};
-use crate::manage::remote::catalog;
-use crate::manage::remote::message::{DiskRequest, Facts, Task};
-use crate::manage::remote::nodes::{Absent, Nodes};
-use crate::manage::remote::operation::Holder;
 use crate::manage::volume::candidates::{self, Group};
+use crate::node::message::{DiskRequest, Facts, Task};
+use crate::remote::catalog;
+use crate::remote::nodes::{Absent, Nodes};
+use crate::remote::operation::Holder;
 
 /// Returns the locked nodes, and the arguments that name them.
 ///

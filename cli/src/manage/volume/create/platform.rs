@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use palisade_api::text::{InvalidText, Tag};
 
-use crate::manage::remote::catalog;
-use crate::manage::volume::edit::{self, Edit};
-use crate::manage::volume::layout::Layout;
+use crate::config::edit::{self, Edit};
+use crate::config::layout::Layout;
+use crate::remote::catalog;
 
 /// Short timeouts make false alarms likelier, so those must not cause I/O errors.
 const FAST_FAILOVER: [(&str, &str, &str); 8] = [

@@ -19,22 +19,23 @@ mod votes;
 use anyhow::{Result, anyhow, bail};
 use palisade_control::Role;
 
-use super::edit::{self, Edit};
-use super::layout::Layout;
 use super::snapshot::{last_copy, schedule};
-use super::view::{View, is_cut_off};
-use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
-use crate::manage::backup;
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::attempt::{self, Cancelled};
-use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::pending::Task as Step;
-use crate::manage::service::placement::ServiceNodes;
-use crate::manage::tls;
+use super::wait_connected;
+use crate::config::edit::{self, Edit};
+use crate::config::layout::Layout;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::message::Task;
+use crate::node::pending::Task as Step;
+use crate::node::state::{is_in_use, is_up_to_date};
+use crate::remote::attempt::{self, Cancelled};
+use crate::remote::enrol::Parties;
+use crate::remote::nodes::state;
+use crate::remote::service::placement::ServiceNodes;
+use crate::remote::view::{View, is_cut_off};
+use crate::remote::{self, dry_run};
 use plan::{Join, Snapshots, Start};
-pub use plan::{Newcomer, Plan, Request, check_space};
+pub use plan::{Plan, Request, check_space};
 pub use progress::wait_synced;
 
 const RESUMABLE: &str = "fix the cause, and repeat the command to continue";
@@ -97,7 +98,9 @@ pub fn start(plan: &Plan) -> Result<()> {
     };
     let begin = || {
         if view.uses_tls(&view.text) {
-            tls::provide::run(&view.nodes, |node| node == join.host || view.layout.member(node).is_some())?;
+            remote::certificates::run(&view.nodes, |node| {
+                node == join.host || view.layout.member(node).is_some()
+            })?;
         }
         let mut update = view.update(join.edits.clone())?;
         update.keeps_disk = true;
@@ -163,10 +166,10 @@ fn finish(plan: &Plan) -> Result<()> {
     // Before the old node leaves, which may be the only other one that has it.
     if let Some(join) = plan.join.as_ref().filter(|join| join.has_disk) {
         schedule::extend_to(&view, &join.host)?;
-        backup::setup::extend_to(&view, &join.host)?;
+        remote::backups::extend_to(&view, &join.host)?;
     }
     let leaver = plan.leaver.as_deref().filter(|host| view.layout.member(host).is_some());
-    leaver.iter().for_each(|host| backup::setup::warn_of_leaver(&view, host));
+    leaver.iter().for_each(|host| remote::backups::warn_of_leaver(&view, host));
     let mut edits = Vec::from_iter(leaver.map(|host| Edit::RemoveMember(host.to_owned())));
     let is_up = leaver.is_some_and(|host| view.state(host).is_some());
     // Unless the copy on another node is known to be as good, this may be the last chance to get at the data.

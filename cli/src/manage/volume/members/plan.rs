@@ -9,24 +9,27 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::Role;
 use palisade_os::clock::unix_millis;
-use serde::{Deserialize, Serialize};
 
 use super::votes;
-use crate::manage::cluster::listed;
-use crate::manage::errors::Errors;
-use crate::manage::remote::COMPATIBLE_VERSION;
-use crate::manage::remote::message::{
-    Change, DiskRequest, DiskSpace, Facts, IntentRecord, PlannedDisk, Task,
-};
-use crate::manage::service::placement::ServiceNodes;
-use crate::manage::volume::edit::{self, Edit};
-use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
-use crate::manage::volume::placement::{self, Network};
-use crate::manage::volume::seed::Seed;
+use crate::config::edit::{self, Edit};
+use crate::config::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::journal::notice;
 use crate::manage::volume::snapshot::last_copy;
-use crate::manage::volume::view::{View, is_cut_off};
-use crate::manage::volume::{all_connected, delete, device_bytes, interrupted, is_connected};
-use crate::manage::{notice, service, tls};
+use crate::manage::volume::{all_connected, delete, placement};
+use crate::node::degraded::Newcomer;
+use crate::node::interrupted;
+use crate::node::message::{
+    COMPATIBLE_VERSION, Change, DiskRequest, DiskSpace, Facts, IntentRecord, PlannedDisk, Task,
+};
+use crate::node::seed::Seed;
+use crate::node::service::handover;
+use crate::node::state::{device_bytes, is_connected};
+use crate::output::listed;
+use crate::remote;
+use crate::remote::service::placement::ServiceNodes;
+use crate::remote::view::{View, is_cut_off};
 
 /// A change of a volume's nodes.
 #[derive(Clone, Default)]
@@ -46,17 +49,6 @@ pub struct Request {
     pub copies_snapshots: bool,
     /// The command line that resumes it.
     pub command: String,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Newcomer {
-    pub host: String,
-    pub has_disk: bool,
-    pub pool: Option<String>,
-    pub network: Option<Network>,
-    /// The successor of an asynchronous replica is one even without this.
-    #[serde(default)]
-    pub is_async: bool,
 }
 
 pub struct Plan {
@@ -216,7 +208,7 @@ impl Plan {
                     .and_then(|source| check_majority(view, source, &hosts)));
             }
             if hosts.len() == 2 && view.is_service() && view.uses_quorum() {
-                reasons.ok(service::for_two_nodes(name, &view.text));
+                reasons.ok(handover::for_two_nodes(name, &view.text));
             }
             if hosts.len() < 2 {
                 bail!("'{name}' needs at least two nodes; add another one first, or delete the volume");
@@ -318,7 +310,7 @@ impl Join {
         }
         reasons.ok(check_common(view, source, host, &facts));
         if view.uses_tls(&view.text) {
-            reasons.ok(tls::provide::check(&view.nodes, |node| {
+            reasons.ok(remote::certificates::check(&view.nodes, |node| {
                 node == host || view.layout.member(node).is_some()
             }));
         }
@@ -649,7 +641,7 @@ pub(super) fn quorum_edits(view: &View, plan: &Plan, leaver: Option<&str>) -> Re
         && view.is_service()
         && view.uses_quorum()
     {
-        return service::for_two_nodes(name, &view.text);
+        return handover::for_two_nodes(name, &view.text);
     }
     let has_grown =
         plan.join.as_ref().is_some_and(|join| join.nodes_before == 2) && plan.leaver.is_none() && count == 3;

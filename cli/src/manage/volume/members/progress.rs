@@ -6,18 +6,19 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use palisade_os::{Deadline, human};
 
-use crate::manage::notice;
-use crate::manage::remote::attempt;
-use crate::manage::remote::nodes::Node;
-use crate::manage::volume::{POLL_INTERVAL, is_up_to_date, state, volume_bytes};
+use crate::journal::{self, notice};
+use crate::node::state::{is_up_to_date, volume_bytes};
+use crate::node::tool::POLL_INTERVAL;
 use crate::progress::{Progress, Work, resyncs};
+use crate::remote::attempt;
+use crate::remote::nodes::{Node, state};
 
 /// How long the replicas may lack data while no resync runs.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns when each of these volumes is UpToDate on its node.
 pub fn wait_synced(mut replicas: Vec<(&Node, &str)>) -> Result<()> {
-    attempt::log("waiting for the resync");
+    journal::log("waiting for the resync");
     let shown = Arc::new(Mutex::new(Vec::new()));
     let read = Arc::clone(&shown);
     let progress = Progress::on_terminal(move || read.lock().unwrap_or_else(PoisonError::into_inner).clone());

@@ -4,12 +4,13 @@
 use anyhow::{Result, bail};
 
 use super::plan::{Join, file_for_newcomer, size_on};
-use crate::manage::volume::layout::disk_bytes;
+use crate::config::edit;
+use crate::config::layout::disk_bytes;
+use crate::manage::volume::all_connected;
 use crate::manage::volume::placement::thin_bytes;
-use crate::manage::volume::seed::Step;
 use crate::manage::volume::snapshot::copy;
-use crate::manage::volume::view::View;
-use crate::manage::volume::{all_connected, edit};
+use crate::node::seed::Step;
+use crate::remote::view::View;
 
 pub fn copy(view: &View, join: &Join) -> Result<()> {
     let (bytes, allocated) = size_on(view, view.current_replica(&[&join.host])?)?;

@@ -11,9 +11,11 @@ use palisade_control::ResourceStatus;
 use palisade_os::Deadline;
 use palisade_roster::{NodeId, NodeMask, Roster};
 
-use crate::manage::cluster::listed;
-use crate::manage::volume::view::{View, is_cut_off};
-use crate::manage::volume::{POLL_INTERVAL, is_connected, state};
+use crate::node::state::is_connected;
+use crate::node::tool::POLL_INTERVAL;
+use crate::output::listed;
+use crate::remote::nodes::state;
+use crate::remote::view::{View, is_cut_off};
 
 /// How long the voters may take to change. Without a Primary, they first wait for a lost one to return.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(45);

@@ -6,8 +6,8 @@
 use anyhow::{Result, ensure};
 use palisade_pacemaker::cib::xml::Element;
 
-use crate::manage::pacemaker::Pacemaker;
-use crate::manage::remote::nodes::Node;
+use crate::remote::nodes::Node;
+use crate::remote::pacemaker::Pacemaker;
 
 /// The resources that are colocated with a volume's clone.
 pub struct Users<'n> {

@@ -12,14 +12,14 @@
 //! | 4. the guards are lifted | it is restored |
 //!
 //! No progress is stored. The same command compares again, on any node that can read the source, and writes what is left.
+//!
+//! [`transfer`]: crate::node::restore::transfer
+//! [`blocks`]: crate::node::restore::blocks
 
-mod blocks;
 mod cluster;
 pub mod new_volume;
 pub mod record;
-mod relay;
 pub mod replicas;
-pub mod transfer;
 
 use std::collections::BTreeSet;
 
@@ -27,26 +27,24 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_control::{ResourceStatus, Role};
 use palisade_os::human;
 use rangemap::RangeSet;
-use serde::{Deserialize, Serialize};
 
-use crate::manage::backup::catalog::Backup;
-use crate::manage::backup::repository::Repository;
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::attempt::{self, Meter};
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::Node;
-use crate::manage::remote::operation::Holder;
-use crate::manage::volume::placement::Network;
-use crate::manage::volume::view::{View, find_layout};
-use crate::manage::volume::{
-    all_connected, check_unused, is_open, is_up_to_date, reader, state, volume_bytes, wait_replicated,
-    wait_unused,
-};
-use crate::manage::{confirmed, notice};
-pub use blocks::Original;
-use record::Restore;
-use transfer::{Position, Step};
+use crate::config::network::Network;
+use crate::errors::Errors;
+use crate::guard::restore::{Kind, Restore};
+use crate::journal::notice;
+use crate::manage::confirmed;
+use crate::manage::volume::{all_connected, check_unused, wait_replicated, wait_unused};
+use crate::node::backup::catalog::Backup;
+use crate::node::backup::repository::Repository;
+use crate::node::message::{Facts, Task};
+use crate::node::reader;
+use crate::node::restore::transfer::{Position, Step};
+use crate::node::state::{is_open, is_up_to_date, volume_bytes};
+use crate::remote::attempt::{self, Meter};
+use crate::remote::dry_run;
+use crate::remote::nodes::{Node, state};
+use crate::remote::operation::Holder;
+use crate::remote::view::{View, find_layout};
 
 /// The options for a new volume. clap waives `requires` if the required option conflicts with another that is given.
 pub const NEW_VOLUME: [&str; 5] = ["new", "on", "tiebreaker", "pool", "network"];
@@ -77,25 +75,6 @@ pub struct Options {
     /// The new volume is encrypted before it gets the data.
     #[arg(skip)]
     pub uses_tls: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    #[default]
-    Snapshot,
-    Backup,
-    /// `palisade volume clone`, of a snapshot or of the current data.
-    Clone,
-}
-
-impl std::fmt::Display for Kind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Snapshot => "snapshot",
-            Self::Backup => "backup",
-            Self::Clone => "original",
-        })
-    }
 }
 
 /// What the administrator has asked for.

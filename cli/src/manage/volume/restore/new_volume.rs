@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use anyhow::{Result, anyhow, bail, ensure};
 use rangemap::RangeSet;
 
-use super::record::Restore;
-use super::{Kind, Options, Request, Source, overwrite, record, release};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Absent, Node, Nodes};
-use crate::manage::volume::layout::Layout;
-use crate::manage::volume::view::View;
+use super::{Options, Request, Source, overwrite, record, release};
+use crate::config::layout::Layout;
+use crate::errors::Errors;
+use crate::guard::restore::{Kind, Restore};
 use crate::manage::volume::{create, wait_connected};
+use crate::node::message::{Facts, Task};
+use crate::remote::dry_run;
+use crate::remote::nodes::{Absent, Node, Nodes};
+use crate::remote::view::View;
 
 /// The size of a volume is a multiple of this.
 pub const BLOCK_BYTES: u64 = 4096;

@@ -1,18 +1,14 @@
 //! Finds the chunks in which the replicas differ from each other. A restore writes only what differs from the source on one
 //! node, which would leave a damaged block on the others.
 
-use std::ops::Range;
-
-use anyhow::{Context, Result};
-use palisade_metadata::scrub::Digest;
 use rangemap::RangeSet;
 
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::tasks;
-use crate::manage::volume::view::View;
-use crate::manage::volume::{digest, is_up_to_date, load_layout};
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume::compare;
+use crate::node::message::Task;
+use crate::node::state::is_up_to_date;
+use crate::remote::view::View;
 
 /// Reads the first `bytes` of the backing disks. The volume must not be in use.
 pub fn differences(view: &View, bytes: u64) -> RangeSet<u64> {
@@ -22,7 +18,7 @@ pub fn differences(view: &View, bytes: u64) -> RangeSet<u64> {
         .only(|host| view.state(host).is_some_and(|state| is_up_to_date(state) && !state.is_asynchronous()));
     let task = |bytes| Task::DigestDisk { name: name.to_owned(), bytes };
     let failed =
-        digest::compare(&nodes, format!("{name}: comparing the replicas"), bytes, task, |chunk, copies| {
+        compare::compare(&nodes, format!("{name}: comparing the replicas"), bytes, task, |chunk, copies| {
             if copies.windows(2).any(|pair| pair[0].1 != pair[1].1) {
                 differing.insert(chunk);
             }
@@ -30,7 +26,7 @@ pub fn differences(view: &View, bytes: u64) -> RangeSet<u64> {
     if !differing.is_empty() {
         notice(&format!(
             "warning: the replicas of '{name}' differ in {}; check their disks",
-            digest::describe(&differing)
+            compare::describe(&differing)
         ));
     }
     for member in
@@ -43,12 +39,4 @@ pub fn differences(view: &View, bytes: u64) -> RangeSet<u64> {
     }
     Errors::from_iter(failed.into_values()).warn();
     differing
-}
-
-pub fn digests(name: &str, bytes: Range<u64>) -> Result<Vec<Option<Digest>>> {
-    let layout = load_layout(name)?;
-    digest::of_file(
-        &tasks::own_path(&layout).with_context(|| format!("'{name}' has no disk on this node"))?,
-        bytes,
-    )
 }

@@ -2,18 +2,17 @@
 //! restore all replicas would agree on the damage.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_metadata::scrub::{Digest, Record, Report, right_digest};
 use palisade_roster::NodeId;
 use rangemap::RangeSet;
 
-use super::local::{self, Task};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::volume::digest;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume::compare;
+use crate::node::snapshot::Task;
+use crate::remote::nodes::Nodes;
 
 /// Returns why each of `nodes` whose copy is damaged or unreadable cannot be used. Fails if no copy is known to be right.
 pub fn rejected(
@@ -25,7 +24,7 @@ pub fn rejected(
     let (mut wrong, mut undecided) = (BTreeMap::<String, RangeSet<u64>>::new(), RangeSet::new());
     let task = |bytes| Task::Digest { name: name.to_owned(), label: label.to_owned(), bytes }.into();
     let mut rejected =
-        digest::compare(nodes, format!("{name}: comparing the snapshots"), bytes, task, |chunk, copies| {
+        compare::compare(nodes, format!("{name}: comparing the snapshots"), bytes, task, |chunk, copies| {
             let Some(right) = majority(copies.iter().map(|(_, digest)| *digest)) else {
                 return undecided.insert(chunk);
             };
@@ -34,7 +33,7 @@ pub fn rejected(
             }
         });
     if !undecided.is_empty() {
-        let (nodes, ranges) = (Vec::from_iter(nodes.names()).join(" and "), digest::describe(&undecided));
+        let (nodes, ranges) = (Vec::from_iter(nodes.names()).join(" and "), compare::describe(&undecided));
         bail!(Errors::from(anyhow!("the copies of snapshot '{label}' on {nodes} differ in {ranges}, so one is damaged")).and(anyhow!(
             "check them with 'palisade snapshots mount {name} {label} DIRECTORY' on each node, and choose one with --from"
         )));
@@ -44,7 +43,7 @@ pub fn rejected(
     }
     for (node, ranges) in wrong {
         let why =
-            anyhow!("{node}: the snapshot is damaged in {}; check that disk", digest::describe(&ranges));
+            anyhow!("{node}: the snapshot is damaged in {}; check that disk", compare::describe(&ranges));
         rejected.insert(node, why);
     }
     Ok(rejected)
@@ -57,11 +56,4 @@ fn majority(copies: impl Iterator<Item = Option<Digest>>) -> Option<Digest> {
         record: Record::UNKNOWN,
     });
     right_digest(&Vec::from_iter(reports), None, false)
-}
-
-/// The digest of each chunk in a part of this node's snapshot.
-pub fn digests(name: &str, label: &str, bytes: Range<u64>) -> Result<Vec<Option<Digest>>> {
-    let (disk, _) = local::find_valid(name, label)?;
-    let digests = digest::of_file(&disk.open_snapshot(label)?, bytes);
-    disk.close_snapshot(label).and(digests)
 }

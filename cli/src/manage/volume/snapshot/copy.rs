@@ -1,4 +1,4 @@
-//! Copies the snapshots of a volume to a new replica: writes each to its [new disk](crate::manage::volume::seed), oldest
+//! Copies the snapshots of a volume to a new replica: writes each to its [new disk](crate::node::seed), oldest
 //! first, and takes a snapshot there. The disk then gets new metadata, so its first resync covers every block.
 //!
 //! A snapshot that cannot be copied is only a warning, because the replica matters more. [`super::last_copy`] keeps it from
@@ -11,16 +11,17 @@ use palisade_control::SCRUB_CHUNK;
 use palisade_metadata::scrub::Digest;
 use palisade_os::human;
 
-use super::{local, survey};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::attempt::{Cancelled, Meter};
-use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Node, Unreachable};
-use crate::manage::storage::snapshots::{Snapshot, Tag};
-use crate::manage::volume::seed::Step;
-use crate::manage::volume::view::View;
-use crate::manage::volume::{digest, reader};
+use super::survey;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume::compare;
+use crate::node::message::Task;
+use crate::node::seed::Step;
+use crate::node::{digest, reader, snapshot as local};
+use crate::remote::attempt::{Cancelled, Meter};
+use crate::remote::nodes::{Node, Unreachable};
+use crate::remote::view::View;
+use crate::storage::snapshots::{Snapshot, Tag};
 
 /// In a thin pool that does not zero new blocks, a write changes its neighbours, and a second pass corrects them.
 const PASSES_MAX: usize = 2;
@@ -149,7 +150,7 @@ impl<'t> Target<'t> {
 
 fn digests(node: &Node, bytes: u64, task: impl Fn(Range<u64>) -> Task) -> Result<Digests> {
     let (mut all, mut meter) = (Digests::new(), Meter::start(format!("{}: comparing", node.name), bytes));
-    for batch in digest::split(0..bytes, digest::BATCH_BYTES) {
+    for batch in digest::split(0..bytes, compare::BATCH_BYTES) {
         meter.set(batch.start)?;
         all.extend(node.request::<Digests>(&task(batch))?);
     }

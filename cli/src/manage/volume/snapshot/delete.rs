@@ -2,15 +2,14 @@
 
 use anyhow::{Result, anyhow, bail};
 
-use super::local::{Change, Task};
 use super::{Named, copies, publish};
+use crate::config::layout::check_name;
+use crate::errors::Errors;
 use crate::manage::confirmed;
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::catalog;
-use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::layout::check_name;
-use crate::manage::volume::view::{View, find_layout, report_pending};
+use crate::node::snapshot::{Change, Task};
+use crate::remote::view::{View, find_layout, report_pending};
+use crate::remote::{catalog, dry_run};
+use crate::storage::snapshots::Snapshot;
 
 /// Delete a snapshot from all replicas
 ///

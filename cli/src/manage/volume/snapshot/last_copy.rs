@@ -3,10 +3,11 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::{copy, survey};
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::view::View;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::node::snapshot;
+use crate::remote::view::View;
+use crate::storage::snapshots::Snapshot;
 
 /// Fails if only `host` has a snapshot; with `force`, it warns. A node that is down cannot be asked, and keeps its disk.
 pub fn check_leaver(view: &View, host: &str, force: bool) -> Result<()> {
@@ -66,7 +67,7 @@ pub fn delete_spares(view: &View, host: &str) -> Errors {
             .filter(|(_, copy)| copy.is_same(&own) && super::copy::proven_tag(copy).is_some())
             .count();
         if count > 0 && count == others.sessions.len() {
-            let task = super::local::Task::Delete { name: name.to_owned(), label: own.label, tag: own.tag };
+            let task = snapshot::Task::Delete { name: name.to_owned(), label: own.label, tag: own.tag };
             reasons.ok(leaver.chosen::<()>(|_| true, &task.into()));
         }
     }

@@ -8,9 +8,10 @@ use palisade_os::human;
 use serde::Serialize;
 
 use super::survey;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
-use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::view::find_layout;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::remote::nodes::Nodes;
+use crate::remote::view::find_layout;
+use crate::storage::snapshots::Snapshot;
 
 /// List the snapshots of a volume on all its replicas, oldest first
 #[derive(Debug, clap::Args)]

@@ -3,42 +3,37 @@
 //! | module | job |
 //! | --- | --- |
 //! | [`take`] | takes one on all current replicas, at the same point in time |
-//! | [`hook`] | lets the volume's user prepare for that |
 //! | [`list`], [`mount`], [`attach`], [`delete`], [`restore`] | the subcommands of their names |
 //! | [`schedule`] | stores a schedule, and runs it |
 //! | [`source`] | chooses the replica whose snapshot is restored |
 //! | [`copy`] | gives them to a new replica |
 //! | [`last_copy`] | finds those that would leave with a replica |
-//! | [`local`] | the tasks on each node |
 //!
-//! [`crate::manage::storage::snapshots`] has what differs between LVM, ZFS and files.
+//! [`crate::node::snapshot`] runs on each node, and [`crate::storage::snapshots`] has what differs between LVM, ZFS and files.
 
 mod attach;
 mod compare;
 pub mod copy;
 mod delete;
-pub mod hook;
 pub mod last_copy;
 mod list;
-pub mod local;
 mod mount;
 mod restore;
 pub mod schedule;
 pub mod source;
 pub mod take;
 
-pub use attach::detach_all;
-
 use std::collections::BTreeSet;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 
-use super::view::View;
-use crate::manage::errors::Errors;
-use crate::manage::remote::nodes::Nodes;
-use crate::manage::remote::pending::{self, Action};
-use crate::manage::storage::snapshots::Snapshot;
-use local::{Change, Task};
+use crate::errors::Errors;
+use crate::node::action::Action;
+use crate::node::snapshot::{Change, Task, not_found};
+use crate::remote::nodes::Nodes;
+use crate::remote::pending;
+use crate::remote::view::View;
+use crate::storage::snapshots::Snapshot;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -102,11 +97,6 @@ pub fn copies(view: &View, label: &str) -> Result<Vec<(String, Snapshot)>> {
     }
     reasons.warn();
     Ok(copies)
-}
-
-fn not_found(name: &str, label: &str, nodes: &str) -> anyhow::Error {
-    let label = label.escape_debug();
-    anyhow!("'{name}' has no snapshot '{label}' {nodes}; see 'palisade snapshots list {name}'")
 }
 
 /// Applies a change on the `targets` that are up, and keeps it for the others.

@@ -3,10 +3,10 @@
 use anyhow::{Result, ensure};
 
 use super::{Named, copies, source};
-use crate::manage::remote::attempt;
-use crate::manage::volume::lock_holder;
-use crate::manage::volume::restore::{self, Kind, Options, Request, new_volume};
-use crate::manage::volume::view::{View, find_layout};
+use crate::guard::restore::Kind;
+use crate::manage::volume::restore::{self, Options, Request, new_volume};
+use crate::remote::attempt;
+use crate::remote::view::{View, find_layout, lock_holder};
 
 /// Restore a snapshot, in place or as a new volume
 ///

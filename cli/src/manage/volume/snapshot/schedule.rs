@@ -4,28 +4,22 @@
 //! The first node that gets the locks in a period takes the snapshot for all; the others find it, and do nothing.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow};
 use palisade_os::clock::unix_millis;
 use palisade_os::file;
-use serde::{Deserialize, Serialize};
 
-use super::local::{self, Change, Task};
 use super::take::{self, take};
 use super::{publish, survey};
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::remote::node::intent::{Damaged, Store};
-use crate::manage::remote::node::tool;
-use crate::manage::schedule::{self, retention::Kept};
-use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::view::{View, report_pending};
-use crate::manage::volume::{is_up_to_date, lock_holder};
-
-const SCHEDULES: Store = Store("/var/lib/palisade/schedules");
-
-const TIMER: &str = "palisade-snapshots.timer";
+use crate::errors::Errors;
+use crate::node::schedule::retention::Kept;
+use crate::node::snapshot::schedule::{SCHEDULES, Schedule, damaged_records, failure_path, read, stamp_path};
+use crate::node::snapshot::{Change, Task};
+use crate::node::state::is_up_to_date;
+use crate::node::{schedule, snapshot as local, tool};
+use crate::remote::dry_run;
+use crate::remote::view::{View, lock_holder, report_pending};
+use crate::storage::snapshots::Snapshot;
 
 /// Take snapshots of a volume at an interval, and delete the old ones
 ///
@@ -45,21 +39,7 @@ pub struct Args {
     pub via: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Schedule {
-    volume: String,
-    #[serde(flatten)]
-    pub rules: schedule::Rules,
-}
-
 impl Schedule {
-    fn is_due<'s>(&self, mut snapshots: impl Iterator<Item = &'s Snapshot>) -> bool {
-        let now = Some(self.rules.period(unix_millis()));
-        !snapshots.any(|one| {
-            one.is_of_schedule(&self.rules.id) && one.time_ms.map(|ms| self.rules.period(ms)) == now
-        })
-    }
-
     /// Returns whether a snapshot was due.
     fn take_if_due(&self, view: &View) -> Result<bool> {
         // A replica that cannot list its snapshots fails in `take`, with the reason.
@@ -183,43 +163,4 @@ fn run_one(schedule: &Schedule) -> Result<()> {
         }
     }
     Ok(file::replace(&stamp, done, file::PRIVATE)?)
-}
-
-/// The file that names the last period in which this node has run a volume's schedule.
-fn stamp_path(name: &str) -> PathBuf {
-    palisade_control::runtime_dir().join("schedules").join(name)
-}
-
-/// The file that says why the last run has failed. No volume has a name that starts with a dot.
-fn failure_path(name: &str) -> PathBuf {
-    stamp_path(&format!(".failed/{name}"))
-}
-
-/// The volumes whose schedule has failed in the last run on this node, each with the reason.
-pub fn failures() -> Vec<(String, String)> {
-    let failure =
-        |Schedule { volume, .. }| file::read_text(&failure_path(&volume), 64 << 10).map(|why| (volume, why));
-    SCHEDULES.all().into_iter().filter_map(failure).collect()
-}
-
-pub fn read(name: &str) -> Result<Option<Schedule>> {
-    SCHEDULES.read(name)
-}
-
-/// Stores or removes a schedule on this node. The timer runs while there is any. Returns what the administrator should know.
-pub fn store(name: &str, schedule: Option<&Schedule>) -> Result<Option<String>> {
-    match schedule {
-        Some(schedule) => SCHEDULES.write(name, schedule)?,
-        None if SCHEDULES.has(name) => SCHEDULES.remove(name)?,
-        None => return Ok(None),
-    }
-    let is_needed = !SCHEDULES.all::<Schedule>().is_empty() || !damaged_records().is_empty();
-    let advice = schedule::switch_timer(TIMER, "snapshots run", is_needed)?;
-    Ok(schedule.and(advice))
-}
-
-pub fn damaged_records() -> Vec<Damaged> {
-    SCHEDULES.damaged::<Schedule>(
-        "copy it from another replica, or run 'palisade snapshots schedule NAME' with all its options",
-    )
 }

@@ -3,46 +3,15 @@
 //! A tag proves that a replica was current when its snapshot was taken. Earlier releases wrote none, and took snapshots of
 //! stale and Inconsistent replicas too. For those, the metadata inside the snapshot decides.
 
-use std::fs::File;
-use std::io::{Seek, SeekFrom};
-use std::path::Path;
-
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use palisade_metadata::{DeviceFlags, Kind, SECTOR_SIZE, image};
-use palisade_os::file::failed;
-use serde::{Deserialize, Serialize};
 
 use super::compare;
-use crate::manage::errors::Errors;
-use crate::manage::remote::node::inventory;
-use crate::manage::storage::snapshots::Snapshot;
+use crate::errors::Errors;
 use crate::manage::volume::restore::Source;
-use crate::manage::volume::snapshot::local::{self, Task};
-use crate::manage::volume::view::View;
-
-/// What one node's snapshot contains.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Contents {
-    pub bytes: u64,
-    data: Data,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Data {
-    /// The time in its tag.
-    Tagged(u64),
-    /// See [`Snapshot::is_of_earlier_disk`].
-    OfEarlierDisk,
-    /// It has no tag, and was UpToDate in its own view.
-    Generation {
-        uuid: u64,
-        ancestors: Vec<u64>,
-    },
-    Outdated,
-    Inconsistent,
-    /// It has neither a tag nor metadata.
-    Unknown,
-}
+use crate::node::snapshot::Task;
+use crate::node::snapshot::contents::{Contents, Data};
+use crate::remote::view::View;
+use crate::storage::snapshots::Snapshot;
 
 /// `from` is the administrator's choice. `check` fails for a node that cannot do the restore.
 pub fn choose(
@@ -140,46 +109,6 @@ fn trusted<'p>(
         nodes.join(" and ")
     );
     Ok(trusted)
-}
-
-/// Examines a snapshot of this node.
-pub fn probe(name: &str, label: &str) -> Result<Contents> {
-    let (disk, snapshot) = local::find_valid(name, label)?;
-    if let Some(tag) = snapshot.tag {
-        let data = if snapshot.is_of_earlier_disk { Data::OfEarlierDisk } else { Data::Tagged(tag.time_ms) };
-        return Ok(Contents { bytes: tag.bytes, data });
-    }
-    let config = inventory::configuration()?;
-    let is_internal =
-        config.as_ref().and_then(|config| config.resource(name)).is_some_and(inventory::is_metadata_internal);
-    let contents = read_metadata(&disk.open_snapshot(label)?, is_internal);
-    disk.close_snapshot(label).and(contents)
-}
-
-/// With external metadata, a superblock at the end would be part of the data.
-fn read_metadata(path: &Path, is_internal: bool) -> Result<Contents> {
-    let mut file = File::open(path).map_err(failed("open", path))?;
-    let Some((superblock, ..)) =
-        image::read_superblock(&file, Kind::Internal, None).ok().filter(|_| is_internal)
-    else {
-        let bytes = file.seek(SeekFrom::End(0)).map_err(failed("read", path))?;
-        return Ok(Contents { bytes, data: Data::Unknown });
-    };
-    // The lowest bit of a UUID is the role.
-    let generation = |uuid: &u64| uuid & !1;
-    let bytes = superblock.effective_size_sectors.saturating_mul(SECTOR_SIZE);
-    let data = if bytes == 0 || !superblock.flags.contains(DeviceFlags::CONSISTENT) {
-        Data::Inconsistent
-    } else if superblock.flags.contains(DeviceFlags::WAS_UP_TO_DATE) {
-        let ancestors = superblock.peers.iter().map(|peer| &peer.bitmap_uuid).chain(&superblock.history);
-        Data::Generation {
-            uuid: generation(&superblock.current_uuid),
-            ancestors: ancestors.map(generation).collect(),
-        }
-    } else {
-        Data::Outdated
-    };
-    Ok(Contents { bytes, data })
 }
 
 #[cfg(test)]

@@ -5,14 +5,15 @@ use clap::Subcommand;
 use palisade_control::DiskState;
 use palisade_os::clock::unix_millis;
 
-use crate::manage::dry_run;
-use crate::manage::errors::Errors;
-use crate::manage::notice;
-use crate::manage::remote::message::Task;
-use crate::manage::storage::snapshots::Tag;
-use crate::manage::volume::layout::check_name;
-use crate::manage::volume::view::View;
-use crate::manage::volume::{load_layout, lock_holder, moment};
+use crate::config::layout::check_name;
+use crate::config::load_layout;
+use crate::errors::Errors;
+use crate::journal::notice;
+use crate::manage::volume::moment;
+use crate::node::message::Task;
+use crate::remote::dry_run;
+use crate::remote::view::{View, lock_holder};
+use crate::storage::snapshots::Tag;
 
 /// Take a snapshot of a volume on every node that has a disk
 ///

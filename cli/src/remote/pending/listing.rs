@@ -1,0 +1,24 @@
+//! Reads the pending changes from the nodes' copies of the record. It needs no majority, so a boot never waits for one.
+
+use crate::node::action::Pending;
+use crate::node::listing::{Listing, combine};
+use crate::node::message::Task;
+use crate::node::pending::Task as Step;
+use crate::remote::nodes::{Nodes, is_unsupported};
+
+/// Asks the nodes. One that fails is left out.
+pub fn listings(nodes: &Nodes) -> Vec<(String, Listing)> {
+    let of = |(name, answer): (String, anyhow::Result<Listing>)| match answer {
+        Err(why) if is_unsupported(&why) => {
+            let files = nodes.get(&name).ok()?.request(&Task::Pending(Step::List)).ok()?;
+            Some((name, Listing { files, ..Listing::default() }))
+        }
+        answer => Some((name, answer.ok()?)),
+    };
+    nodes.results(&Task::Pending(Step::Survey)).into_iter().filter_map(of).collect()
+}
+
+/// The changes that these nodes know, oldest first.
+pub fn collect(nodes: &Nodes) -> Vec<Pending> {
+    combine(&listings(nodes))
+}
