@@ -162,8 +162,8 @@ fn attach_outgrown(view: &View, host: &str, bytes: u64) -> Result<()> {
 }
 
 fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {
-    let hint = "the volume was grown, but its file system was not; fix the cause and repeat the command, or grow \
-                the file system manually";
+    let hint = "the volume was grown, but a file system on it may not have been; fix the cause and repeat the \
+                command, or grow the file system manually";
     let stretched: Vec<(String, Option<String>)> = nodes
         .each(|_| Some(Task::GrowFilesystem { name: name.to_owned() }))
         .map_err(|why| Errors::from(why).and(anyhow!(hint)))?;
