@@ -138,7 +138,7 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(
         &lab,
         "charlie",
-        "palisade volume show one && palisade volume show two && grep 'size 12M' /etc/drbd.d/pair.res",
+        "palisade volume show one && palisade volume show two && palisade volume show pair | grep '12 MiB'",
     );
 
     succeeds(&lab, "dave", "systemctl stop ssh palisade-manager");
