@@ -15,6 +15,15 @@ pub const AGENT_PACKAGES: &str = "resource-agents (on Ubuntu: resource-agents-ba
 /// Largest CIB that is read.
 pub const CIB_BYTES_MAX: usize = 64 << 20;
 
+/// The agent of `fence_palisade`.
+pub const FENCE_AGENT: &str = "fence_palisade";
+
+/// `ocf:palisade:access`, which applies the settings of a service.
+pub const ACCESS_AGENT: &str = "access";
+
+/// The node attribute that is set while `palisade upgrade` has the node in maintenance.
+pub const RESTARTING: &str = "palisade-restarting";
+
 /// The configuration that Pacemaker has stored on this node, if any.
 pub fn stored_cib() -> Option<String> {
     palisade_os::file::read_text(CIB_FILE.as_ref(), CIB_BYTES_MAX as u64)
@@ -35,19 +44,10 @@ pub fn meta<'e>(resource: &'e Element, name: &str) -> Option<&'e str> {
     pairs.find(|pair| pair.get("name") == Some(name))?.get("value")
 }
 
-/// The node attribute that is set while `palisade upgrade` has the node in maintenance.
-pub const RESTARTING: &str = "palisade-restarting";
-
 /// Whether the cluster fences with `fence_palisade`.
 pub fn has_fence_agent(cib: &Cib) -> bool {
     primitives(cib).any(|primitive| primitive.get("type") == Some(FENCE_AGENT))
 }
-
-/// The agent of `fence_palisade`.
-pub const FENCE_AGENT: &str = "fence_palisade";
-
-/// `ocf:palisade:access`, which applies the settings of a service.
-pub const ACCESS_AGENT: &str = "access";
 
 pub fn has_watchdog(cib: &Cib) -> bool {
     cib.property("stonith-watchdog-timeout").is_some_and(|timeout| !matches!(timeout, "0" | "0s"))

@@ -178,7 +178,7 @@ impl Nodes {
         self.remove_entry_by(name, Edit::Delete);
     }
 
-    /// The same with the edit of a [`leftover::destruction`].
+    /// The same with the edit of a [`leftovers::destruction`].
     pub fn remove_entry_by(&self, name: &str, edit: Edit) {
         let _ = self.update_entry(&Update { name: name.to_owned(), among: self.names(), edit });
     }

@@ -3,8 +3,8 @@
 use palisade_control::fenced;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::node::service::{files, requirements};
-use crate::node::{backup, intent, merge, pending, restore, service as local, snapshot};
+use crate::node::service::{self, files, requirements};
+use crate::node::{backup, intent, merge, pending, restore, snapshot};
 use crate::store::Damaged;
 
 /// The remedy is in the text: it is no single command, and `status` prints only the text.
@@ -21,16 +21,11 @@ pub fn problems() -> Vec<Problem> {
         restore::record::damaged_records(),
         merge::record::damaged_records(),
         backup::damaged_records(),
-        damaged_service_records(),
+        files::damaged_records(),
+        service::damaged_records(),
+        requirements::damaged_records(),
         fenced::damaged().into_iter().map(fence).collect(),
     ];
     let of = |record: Damaged| problem(Level::Weak, "", "damaged record", format!("{record}."), Vec::new());
     damaged.into_iter().flatten().map(of).collect()
-}
-
-pub fn damaged_service_records() -> Vec<Damaged> {
-    [files::damaged_records(), local::damaged_records(), requirements::damaged_records()]
-        .into_iter()
-        .flatten()
-        .collect()
 }

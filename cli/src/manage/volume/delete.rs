@@ -317,7 +317,7 @@ fn narrow_scope(args: &Args, target: &Target) -> Option<String> {
     is_left_behind.then(|| "on this node, which the others no longer include".to_owned())
 }
 
-/// The nodes whose [`leftover`] is to be removed: those of `--on`, or else this one. Fails if there are leftovers, and the
+/// The nodes whose [`crate::node::leftover`] is to be removed: those of `--on`, or else this one. Fails if there are leftovers, and the
 /// command may be meant for a newer volume.
 fn chosen_leftovers(nodes: &Nodes, Args { name, on, id, .. }: &Args) -> Result<BTreeSet<String>> {
     let found = leftovers::find(nodes, name);

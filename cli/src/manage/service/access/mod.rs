@@ -1,4 +1,4 @@
-//! The resource agent `ocf:palisade:access`, which applies the [settings](super::settings) of a service wherever it starts.
+//! The resource agent `ocf:palisade:access`, which applies the [settings] of a service wherever it starts.
 
 pub mod chap;
 mod filter;
