@@ -38,7 +38,9 @@ impl Restore {
     pub fn refusal(&self) -> anyhow::Error {
         let Self { volume, kind, label, command, .. } = self;
         if *kind == Kind::Clone {
-            return anyhow!("'{volume}' is unavailable until it is fully cloned; continue with '{command}'");
+            return anyhow!(
+                "'{volume}' is unavailable until it is fully cloned; continue with '{command}', or delete it"
+            );
         }
         anyhow!(
             "'{volume}' is unavailable until {kind} '{label}' is fully restored; continue with '{command}'"

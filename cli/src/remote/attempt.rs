@@ -156,7 +156,7 @@ fn register(operation: &Operation, Continuation { resume, script }: &Continuatio
     if let Some(Script { command, args, input, volumes }) = script {
         (job.status.command, job.args) = (command.clone(), args.clone());
         // Any option may be in a later step.
-        (job.input, job.planned, job.scope) = (Some(input.clone()), volumes.clone(), Scope::Options);
+        (job.input, job.status.planned, job.scope) = (Some(input.clone()), volumes.clone(), Scope::Options);
     }
     let journal = Journal::lock(&journal::path(&palisade_api::directory(), &job.ticket()))?;
     // First, because a request that times out may still take effect.

@@ -35,6 +35,10 @@ pub struct Status {
     pub command: String,
     /// The volumes that it changes.
     pub volumes: BTreeSet<String>,
+    /// The volumes of all steps of `palisade config apply`.
+    /// It does not block them, but is superseded if they change.
+    #[serde(default)]
+    pub planned: BTreeSet<String>,
     /// The node that runs it.
     pub node: String,
     /// How far it is.
@@ -101,9 +105,6 @@ pub struct Job {
     pub args: Vec<String>,
     /// Its standard input, which may be a secret. It is erased when the job ends.
     pub input: Option<String>,
-    /// The volumes of its later steps. It does not block them, but is overtaken if they change.
-    #[serde(default)]
-    pub planned: BTreeSet<String>,
     /// Where it continues.
     pub resume: Resume,
     /// What it changes.
@@ -272,7 +273,7 @@ pub(crate) fn admit(
 pub(crate) fn overtake(draft: &mut Draft<'_>, Request { operation, ticket, is_compatible, .. }: &Request) {
     for job in unfinished(draft.record) {
         let is_own = ticket.as_ref().is_some_and(|own| own.job == job.status.id);
-        let overlaps = !(&job.status.volumes | &job.planned).is_disjoint(&operation.volumes);
+        let overlaps = !(&job.status.volumes | &job.status.planned).is_disjoint(&operation.volumes);
         let is_overtaken = match job.scope {
             Scope::Options => overlaps,
             Scope::Volumes => overlaps && !is_compatible,
@@ -320,7 +321,8 @@ mod tests {
     #[test]
     fn a_change_to_the_volume_of_a_later_step_supersedes_a_job() {
         for (name, is_overtaken) in [("mail", true), ("other", false)] {
-            let job = Job { planned: ["mail".to_owned()].into(), ..Job::default() };
+            let status = Status { planned: ["mail".to_owned()].into(), ..Status::default() };
+            let job = Job { status, ..Job::default() };
             let operation = Operation { volumes: [name.to_owned()].into(), ..Operation::default() };
             let (mut record, later) = (Record::default(), Request { operation, ..Request::default() });
             record.update(Version { writer: 1, counter: 1 }, |draft| append(draft, &job));

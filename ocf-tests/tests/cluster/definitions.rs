@@ -116,6 +116,8 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(&lab, "bob", &format!("{} && palisade snapshots create pair old", pair("['bob', 'charlie']")));
     succeeds(&lab, "bob", &pair("['dave', 'charlie']"));
     succeeds(&lab, "dave", "test -e /var/lib/volumes/pair.old");
+    let jobs = succeeds(&lab, "bob", "palisade job list --all");
+    assert_eq!(jobs.matches("config apply -").count(), 1, "a removal is never resumed: {jobs}");
     succeeds(&lab, "dave", "grep 'quorum off' /etc/drbd.d/pair.res");
     assert!(succeeds(&lab, "alice", "palisade export").contains("[volumes.pair]"));
 
@@ -130,6 +132,9 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     let kill = "until grep -qF '[2/' /tmp/said; do kill -0 $! || exit; done; kill -KILL $!";
     succeeds(&lab, "dave", &format!("{APPLY} >/tmp/said 2>&1 & {kill}; echo version = 1 >/root/file"));
     succeeds(&lab, "dave", "palisade volume grow pair 12M");
+    // A later file waits for that job, and so finds nothing to do.
+    write(&format!("version = 1\n{}", volume("two")));
+    assert_eq!(succeeds(&lab, "dave", APPLY), "");
     succeeds(
         &lab,
         "alice",

@@ -25,7 +25,8 @@ use palisade_plan::step::{Action, Step};
 
 use super::confirmed;
 use crate::errors::Errors;
-use crate::journal::notice;
+use crate::journal::{is_unattended, notice};
+use crate::manage::manager::job;
 use crate::output::print;
 use crate::remote::attempt::{self, Script};
 use crate::remote::outcome::exit_status;
@@ -33,8 +34,8 @@ use execute::Executor;
 
 /// Create and change volumes and services so that they match a file
 ///
-/// Prints the differences and checks them before it changes anything. Nothing is removed without --prune. The changes
-/// are a job, which the manager resumes if the command is killed. 'palisade config export' writes such a file.
+/// Prints the differences and checks them before it changes anything. Nothing is removed without --prune. Unless it
+/// removes something, the manager resumes the command if it is killed. 'palisade config export' writes such a file.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The definition in TOML, or '-' for standard input
@@ -69,13 +70,11 @@ impl Args {
     }
 
     /// The same work for the manager. `text` goes with it, because the file may have changed by then.
-    fn script(&self, text: String, steps: &[Step], losers: &BTreeSet<&str>) -> Script {
+    fn script(&self, text: String, steps: &[Step]) -> Script {
         let volumes: BTreeSet<String> = steps.iter().map(|step| step.name.clone()).collect();
-        let flags = [(self.prune, "--prune"), (self.force, "--force")];
-        let flags = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
-        let args = ["config", "apply", "-"].into_iter().chain(flags).map(str::to_owned);
-        let args = args.chain(volumes.iter().map(|name| format!("--only={name}")));
-        let args = args.chain(losers.iter().map(|name| format!("--confirm={name}"))).collect();
+        let words = ["config", "apply", "-"].into_iter().chain(self.force.then_some("--force"));
+        let args =
+            words.map(str::to_owned).chain(volumes.iter().map(|name| format!("--only={name}"))).collect();
         Script { command: format!("config apply {}", self.file.display()), args, input: text, volumes }
     }
 }
@@ -90,6 +89,10 @@ fn apply(args: &Args) -> Result<()> {
     wanted.volumes.retain(|name, _| args.covers(name));
     wanted.services.retain(|name, _| args.covers(name));
     let extras = if args.prune { Extras::Remove } else { Extras::Keep };
+    if !args.dry_run && !is_unattended() {
+        // An earlier file must not take effect after this one.
+        job::await_planned(|name| args.prune || wanted.volumes.contains_key(name))?;
+    }
     let observed = args.observe(&wanted)?;
     let planned = plan(&wanted, &observed, extras)?;
     planned.notes.iter().for_each(|note| notice(note));
@@ -113,7 +116,10 @@ fn apply(args: &Args) -> Result<()> {
         let now = plan(&wanted, &args.observe(&wanted)?, extras)?;
         ensure!(now.steps == planned.steps, "the cluster has changed meanwhile; repeat the command");
     }
-    attempt::resume_here_as(args.script(text, &planned.steps, &losers));
+    // Whoever kills a removal may have noticed a mistake.
+    if losers.is_empty() {
+        attempt::resume_here_as(args.script(text, &planned.steps));
+    }
     executor.run(&planned.steps)
 }
 

@@ -90,6 +90,20 @@ fn execute(command: &Command) -> Result<()> {
     Ok(())
 }
 
+/// Waits until the unfinished jobs that plan to change a chosen volume have ended, whatever their result.
+pub fn await_planned(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+    if !manager::is_set_up() {
+        return Ok(());
+    }
+    for job in super::history::read(&call::jobs())? {
+        if !job.state.is_final() && job.planned.iter().any(|name| is_chosen(name)) {
+            notice(&format!("waiting for '{}'; 'palisade job cancel {}' stops it", job.command, job.id));
+            follow(job)?;
+        }
+    }
+    Ok(())
+}
+
 /// Prints a job's output until it ends.
 fn follow(mut job: Status) -> Result<Status> {
     let mut shown = Vec::new();
