@@ -21,6 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub fn send<T: DeserializeOwned>(call: &Call<T>) -> Result<T> {
     client::send(&palisade_api::socket(), call, client::TIMEOUT).map_err(|error| match error.code {
         Code::Conflict => Status::aborted(error.message),
+        // As for a job that has failed.
+        Code::Unprocessable => Status::internal(error.message),
         // After any final code, Kubernetes assumes that no job is left.
         _ => Status::unavailable(error.message),
     })

@@ -147,7 +147,7 @@ impl Action {
                     | Self::SetService { .. }
             )
         {
-            return Err(Code::Invalid.with("this action needs at least one setting"));
+            return Err(Code::Unprocessable.with("this action needs at least one setting"));
         }
         let is_about_node = command.starts_with("node ");
         let volumes = match self {

@@ -32,6 +32,8 @@ pub enum Code {
     Conflict,
     /// The body exceeds the limit.
     TooLarge,
+    /// The request matches the schema, but its command does not accept those arguments.
+    Unprocessable,
     /// No majority, or no manager, is reachable. Nothing was changed.
     Unavailable,
     /// The majority was lost during the request, which may or may not take effect.
@@ -57,6 +59,7 @@ impl Code {
             Self::WrongMethod => 405,
             Self::Conflict => 409,
             Self::TooLarge => 413,
+            Self::Unprocessable => 422,
             Self::Internal => 500,
             Self::Unavailable | Self::Unconfirmed => 503,
         }

@@ -130,7 +130,10 @@ fn a_job_can_be_cancelled_and_outlives_its_terminal() {
         (json!({"action": "set-policy", "name": "web", "replicas": 2, "off": true}), "off"),
     ] {
         let answer = post(&lab, "dave", &action);
-        assert!(answer["code"] == "invalid" && answer["message"].to_string().contains(cause), "{answer}");
+        assert!(
+            answer["code"] == "unprocessable" && answer["message"].to_string().contains(cause),
+            "{answer}"
+        );
     }
     let add = json!({"action": "add-replica", "name": "web", "node": "dave"});
     let id = post(&lab, "dave", &add)["id"].clone();

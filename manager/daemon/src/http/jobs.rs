@@ -73,7 +73,7 @@ async fn check_arguments(job: &Job) -> Result<()> {
             Err(Code::Internal.with(String::from_utf8_lossy(&output.stderr).trim()).into())
         }
         "" => Ok(()),
-        why => Err(Code::Invalid.with(why).into()),
+        why => Err(Code::Unprocessable.with(why).into()),
     }
 }
 
