@@ -9,7 +9,7 @@
 //! | [`action`], [`pending`], [`listing`] | changes from the cluster record |
 //! | [`lock`] | keeps commands out of each other's way |
 //! | [`tool`], [`manager`], [`pacemaker`] | call the programs of the node |
-//! | the directories | the same for the commands of their names |
+//! | the directories | the tasks of the commands with those names |
 
 pub mod action;
 pub mod backup;

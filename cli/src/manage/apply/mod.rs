@@ -116,7 +116,7 @@ fn apply(args: &Args) -> Result<()> {
         let now = plan(&wanted, &args.observe(&wanted)?, extras)?;
         ensure!(now.steps == planned.steps, "the cluster has changed meanwhile; repeat the command");
     }
-    // Whoever kills a removal may have noticed a mistake.
+    // Removals are never resumed: the user may have killed the command to stop one.
     if losers.is_empty() {
         attempt::resume_here_as(args.script(text, &planned.steps));
     }
