@@ -149,6 +149,7 @@ impl Manager {
             seat: store.filter(|_| view.failure.is_none()).map(|store| store.seat),
             leader: view.leader,
             voters: view.voters,
+            diverged: view.diverged,
             seen: record.position.seen.clone(),
             nodes: record.list().collect(),
         }

@@ -40,6 +40,9 @@ pub struct Standing {
     pub leader: Option<String>,
     /// The Raft IDs of the voters. There are two sets while they change.
     pub voters: Vec<BTreeSet<u64>>,
+    /// The Raft IDs of the nodes whose logs contradict its own, as after a restore from backups.
+    #[serde(default)]
+    pub diverged: BTreeSet<u64>,
     /// What its record includes.
     pub seen: Seen,
     /// The nodes in its record.
@@ -58,6 +61,10 @@ impl Standing {
     pub fn epoch(&self) -> Option<Epoch> {
         Some(self.seat?.epoch)
     }
+
+    fn refuses(&self, other: &Self) -> bool {
+        other.seat.is_some_and(|seat| self.diverged.contains(&seat.id))
+    }
 }
 
 /// What a node knows after it has asked the other members.
@@ -75,10 +82,24 @@ impl Survey {
         self.peers.iter().chain([&self.own])
     }
 
-    /// Whether the nodes that answered have a leader, or can elect one.
+    /// Whether the nodes that answered include a majority of the voters.
     #[must_use]
     pub fn has_majority(&self) -> bool {
-        let present: BTreeSet<u64> = self.all().filter_map(|node| Some(node.seat?.id)).collect();
+        self.is_majority(self.all())
+    }
+
+    /// Whether some voter's log is acceptable to a majority.
+    fn can_commit(&self) -> bool {
+        let is_voter = |node: &&Standing| {
+            node.seat.is_some_and(|seat| node.voters.iter().any(|ids| ids.contains(&seat.id)))
+        };
+        self.all().filter(is_voter).any(|leader| {
+            self.is_majority(self.all().filter(|node| !node.refuses(leader) && !leader.refuses(node)))
+        })
+    }
+
+    fn is_majority<'s>(&self, nodes: impl Iterator<Item = &'s Standing>) -> bool {
+        let present: BTreeSet<u64> = nodes.filter_map(|node| Some(node.seat?.id)).collect();
         let is_majority = |voters: &BTreeSet<u64>| voters.intersection(&present).count() * 2 > voters.len();
         // A node that lags may still list voters that have been replaced.
         let is_current = |node: &&Standing| {
@@ -128,13 +149,17 @@ impl Survey {
         (must_move || is_stranded).then_some(leader)
     }
 
-    /// Whether this node begins an epoch by itself: all members answer, yet Raft cannot continue, as after lost stores.
+    /// Whether this node begins an epoch by itself. Raft cannot continue although all members answer, as after lost stores,
+    /// or although a majority does, whose logs have diverged.
     #[must_use]
     pub fn must_found(&self) -> bool {
         let rank = |node: &Standing| (node.seat, node.fingerprint.clone());
-        self.absent.is_empty()
-            && !self.has_majority()
-            && self.peers.iter().all(|peer| rank(peer) < rank(&self.own))
+        let is_stuck = if self.has_majority() {
+            self.all().any(|node| !node.diverged.is_empty()) && !self.can_commit()
+        } else {
+            self.absent.is_empty()
+        };
+        is_stuck && self.peers.iter().all(|peer| rank(peer) < rank(&self.own))
     }
 
     /// Whether a command may begin an epoch here. Two nodes have no majority without each other.

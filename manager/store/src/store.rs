@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::alias::VoteOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{
@@ -48,6 +49,8 @@ pub struct View {
     pub leader: Option<String>,
     /// The voters. There are two sets while they change.
     pub voters: Vec<BTreeSet<u64>>,
+    /// The Raft IDs of the nodes whose logs contradict this one.
+    pub diverged: BTreeSet<u64>,
     /// Why Raft has stopped, as after a failed write. The store then has to be opened again.
     pub failure: Option<String>,
 }
@@ -61,6 +64,8 @@ pub struct Store {
     network: Network,
     /// That of the last transaction from here. The lock keeps local transactions from invalidating each other.
     version: Mutex<Version>,
+    /// See [`View::diverged`].
+    diverged: watch::Sender<BTreeSet<u64>>,
 }
 
 impl Store {
@@ -101,7 +106,14 @@ impl Store {
         };
         raft.wait(None).metrics(has_voters, "start").await.map_err(io::Error::other)?;
         let version = Version { writer: u64::from_le_bytes(palisade_os::random_bytes()?), counter: 0 };
-        Ok(Self { seat, raft, machine, network, version: Mutex::new(version) })
+        Ok(Self {
+            seat,
+            raft,
+            machine,
+            network,
+            version: Mutex::new(version),
+            diverged: watch::Sender::default(),
+        })
     }
 
     /// Stops Raft, after which the record no longer changes. The file stays locked until the store is dropped.
@@ -128,7 +140,8 @@ impl Store {
             contact.is_some_and(|time| time.elapsed() < CONTACT_TIMEOUT) || voters == [[self.seat.id].into()];
         let failure = metrics.running_state.as_ref().err().map(ToString::to_string);
         let leader = metrics.current_leader.filter(|_| is_recent && failure.is_none());
-        View { leader: leader.and_then(|id| Some(members.get_node(&id)?.addr.clone())), voters, failure }
+        let leader = leader.and_then(|id| Some(members.get_node(&id)?.addr.clone()));
+        View { leader, voters, diverged: self.diverged.borrow().clone(), failure }
     }
 
     /// On the leader, adds the nodes that Raft lacks. Each Raft ID comes with its fingerprint.
@@ -253,12 +266,18 @@ impl Store {
         }
         // Raft assumes that a majority forgets nothing. One that was restored from backups must not overwrite this copy.
         let own = self.seen();
+        if let Request::Append(append) = &request
+            && (!own.covers(&seen) && !seen.covers(&own) || self.rewrites_history(append)?)
+        {
+            self.diverged.send_modify(|ids| ids.extend([append.vote.leader_id.node_id]));
+        }
+        // With this node's vote and heartbeats, such a sender would remain the leader, and never commit.
+        let is_known = |vote: &VoteOf<Types>| self.diverged.borrow().contains(&vote.leader_id.node_id);
         let is_diverged = match &request {
-            Request::Append(append) => {
-                !own.covers(&seen) && !seen.covers(&own) || self.rewrites_history(append)?
-            }
+            Request::Append(append) => is_known(&append.vote),
+            Request::PreVote(ballot) | Request::Vote(ballot) => is_known(&ballot.vote),
             Request::Snapshot(_, image) => !image.record.position.seen.covers(&own),
-            _ => false,
+            Request::Read | Request::Write(_) => false,
         };
         if is_diverged { Err(diverged()) } else { self.execute(request).await }
     }

@@ -4,6 +4,7 @@ use palisade_api::types::Publication;
 use palisade_api::{Code, call};
 use palisade_record::change::Change;
 use palisade_record::operation::{Operation, Request};
+use palisade_testing::Wait;
 
 use crate::node::{Node, converged, group};
 
@@ -90,25 +91,44 @@ fn damaged_stores_are_kept_and_replaced_from_the_last_good_one() {
     }
 }
 
+/// The first two nodes run on backups that have "deleted" and lack "kept". The others are off.
+fn with_restored_majority(names: &[&str]) -> Vec<Node> {
+    let mut nodes = group(names);
+    nodes[0].create("deleted").unwrap();
+    converged(&nodes);
+    let copy = |nodes: &mut [Node], from, to| {
+        nodes.iter_mut().for_each(Node::kill);
+        for node in &mut nodes[..2] {
+            std::fs::copy(node.path(from), node.path(to)).unwrap();
+            node.start();
+        }
+    };
+    copy(&mut nodes, "record.redb", "backup");
+    nodes.iter_mut().for_each(Node::start);
+    nodes[2].create("kept").unwrap();
+    nodes[2].call(&call::delete_token("deleted")).unwrap();
+    converged(&nodes);
+    copy(&mut nodes, "backup", "record.redb");
+    nodes
+}
+
+#[test]
+fn a_majority_with_diverged_logs_continues_without_the_third_node() {
+    let mut nodes = with_restored_majority(&["alice", "bob", "carol"]);
+    nodes[0].create("new").unwrap();
+    nodes[1].kill();
+    nodes[2].start();
+    Wait::seconds(60).until_some("the merged record", || {
+        [0, 2].iter().all(|n| nodes[*n].objects().iter().eq(["kept", "new"])).then_some(())
+    });
+    nodes[1].start();
+    assert_eq!(converged(&nodes), ["kept", "new"]);
+}
+
 #[test]
 fn a_restored_majority_does_not_undo_what_another_node_knows() {
     for writes in [0, 2, 9] {
-        let mut nodes = group(&["alice", "bob", "carol", "dave"]);
-        nodes[0].create("deleted").unwrap();
-        converged(&nodes);
-        let copy = |nodes: &mut [Node], from, to| {
-            nodes.iter_mut().for_each(Node::kill);
-            for node in &mut nodes[..2] {
-                std::fs::copy(node.path(from), node.path(to)).unwrap();
-                node.start();
-            }
-        };
-        copy(&mut nodes, "record.redb", "backup");
-        nodes.iter_mut().for_each(Node::start);
-        nodes[2].create("kept").unwrap();
-        nodes[2].call(&call::delete_token("deleted")).unwrap();
-        converged(&nodes);
-        copy(&mut nodes, "backup", "record.redb");
+        let mut nodes = with_restored_majority(&["alice", "bob", "carol", "dave"]);
         let mut expected = vec!["kept".to_owned()];
         expected.extend(
             (0..writes)
