@@ -236,6 +236,9 @@ pub enum Rule {
     /// A Primary without quorum that meets data which went on without it gives way. No resync begins under it: its
     /// users may have cached what was overwritten.
     WithoutQuorumGivesWay,
+    /// A Primary begins a generation, as its next write would, if its former sync source returns and has missed the end of
+    /// the resync. Otherwise the Primary would be the target, and both nodes would become StandAlone.
+    IdlePrimaryBeginsGeneration,
     /// A Primary that has worked on a replica's data all along is resynced from it. Its users have seen nothing else.
     ResyncedFromWhatItWorkedOn,
     /// Of two sides that went on from the same generation, the one with quorum does not win if the other completed

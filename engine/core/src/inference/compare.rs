@@ -4,7 +4,7 @@
 use super::told::PeerUuids;
 use crate::connection::{Connection, HandshakeResult, Preparation, Veto};
 use crate::core::Core;
-use crate::core::tags::AfterHandler;
+use crate::core::tags::{AfterHandler, Todo};
 use crate::handshake::{Occasion, Outcome};
 use crate::rule::Rule;
 use crate::state::Options;
@@ -49,6 +49,10 @@ impl Core {
         match out.action {
             Action::Retry => Err(Veto::Retry),
             Action::Disconnect | Action::NoResult => Err(Veto::Disconnect),
+            Action::BeginGeneration => {
+                self.todo(Todo::NewGeneration(v));
+                Err(Veto::Retry)
+            }
             Action::Superseded => Err(self.give_way(v)),
             Action::Demote(tag) => {
                 // The transaction of a connect holds the cluster's states: no role changes meanwhile, here or in the

@@ -116,6 +116,8 @@ pub enum Action {
     Demote(&'static str),
     /// Self is a Primary without quorum, and the peer's data went on without it (§15.5).
     Superseded,
+    /// Self is a Primary that lacks nothing. It begins a generation, and the handshake answers retry.
+    BeginGeneration,
 }
 
 /// The result of a negotiation.
@@ -427,6 +429,18 @@ impl Work<'_, '_> {
             && !same(me.uuids.current, peer.uuids.current)
     }
 
+    /// Self is a Primary that has not written since a resync to it, and the source has missed the end.
+    fn has_finished_resync(&self) -> bool {
+        let (me, peer) = (&self.c.me, &self.c.peer);
+        self.out.verdict.row == Row::SyncTargetPeerMissedFinish
+            && self.n.phase == Phase::Connect
+            && !self.n.policies.tentative
+            && me.real_disk() == DiskState::UpToDate
+            && me.quorate
+            && peer.role != Role::Primary
+            && self.rules.follows(Rule::IdlePrimaryBeginsGeneration)
+    }
+
     /// Step 11.
     ///
     /// Where auto-discard does not apply, the kernel lets the resync overwrite the Primary. Here only an explicit
@@ -444,6 +458,10 @@ impl Work<'_, '_> {
         if policy == RrConflict::Violently {
             self.log("Becoming SyncTarget as Primary, as configured: data in use changes!");
             return Ok(());
+        }
+        if self.has_finished_resync() {
+            self.log("The peer missed the end of its resync to this Primary; retrying with a new generation");
+            return Err(Action::BeginGeneration);
         }
         self.log("I shall become SyncTarget, but I am primary!");
         match policy {
