@@ -45,7 +45,7 @@ impl Core {
         }
         if handshaking && self.st.disk(v) >= DiskState::Consistent && nonzero_or_max(s.d_size) < size {
             let text = format!("The peer's disk size is too small! ({} < {size} sectors)", s.d_size);
-            return self.veto(n, v, Veto::Disconnect, &text);
+            return self.veto(n, v, self.size_veto(v), &text);
         }
         if let Some(p) = self.pds.get_mut(&(n, v)) {
             p.d_size = s.d_size;
@@ -58,6 +58,13 @@ impl Core {
             }
         }
         self.determine_size(v);
+    }
+
+    /// The answer to a disk that is too small. With a roster, a volume can grow while a replica is away, whose disk follows
+    /// when it returns.
+    pub(super) fn size_veto(&self, v: VolumeNr) -> Veto {
+        let has_roster = self.devs.get(&v).is_some_and(|d| d.agreement.is_in_force());
+        if has_roster { Veto::Retry } else { Veto::Disconnect }
     }
 
     /// Why the own disk is too small for the peer's data. `None`: it is not, or one of the two has no data.

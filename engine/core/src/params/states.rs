@@ -178,7 +178,7 @@ impl Core {
             return self.veto(n, v, Veto::Disconnect, why);
         }
         if let Some(why) = self.too_small_for(n, v, real) {
-            return self.veto(n, v, Veto::Disconnect, &why);
+            return self.veto(n, v, self.size_veto(v), &why);
         }
         let missed_end = self.detect_finished(n, v, true);
         self.update_peer_device(n, v, |p| p.link.handshake.heard = Some(w));
