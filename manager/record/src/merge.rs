@@ -3,12 +3,15 @@
 //! An object that one side lacks was deleted there if that side has seen its creation, and is new otherwise. So no tombstone
 //! is needed, and merging an old copy changes nothing.
 
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::Change;
 use crate::job::Job;
 use crate::node::Node;
-use crate::record::Version;
+use crate::record::{Object, Version};
 use crate::volume::Volume;
 use crate::{Draft, Kind, Record};
 
@@ -24,11 +27,16 @@ pub fn merge(draft: &mut Draft<'_>, theirs: &Record) {
         match ours.objects.get(key) {
             None if ours.position.seen.has(other.created) => {}
             Some(own) if !theirs.position.seen.has(own.modified) => {
+                if key.starts_with(Volume::PREFIX)
+                    && let Some(volume) = unite_volumes((own, ours), (other, theirs))
+                {
+                    draft.put(&volume);
+                    continue;
+                }
                 let united = unite(key, &own.value, &other.value, Node::unite)
                     .or_else(|| unite(key, &own.value, &other.value, Change::unite))
-                    .or_else(|| unite(key, &own.value, &other.value, Job::unite))
-                    .or_else(|| unite(key, &own.value, &other.value, Volume::unite));
-                draft.put_value(key.clone(), united.unwrap_or_else(|| own.value.clone()));
+                    .or_else(|| unite(key, &own.value, &other.value, Job::unite));
+                draft.put_value(key.clone(), united.unwrap_or_else(|| own.value.clone()), false);
             }
             _ => drop(draft.transaction.writes.insert(key.clone(), Some(other.clone()))),
         }
@@ -50,9 +58,28 @@ fn unite<K: Kind>(key: &str, ours: &Value, theirs: &Value, rule: fn(K, &K) -> K)
     serde_json::to_value(rule(K::deserialize(ours).ok()?, &K::deserialize(theirs).ok()?)).ok()
 }
 
+/// Takes each field from the side that has changed it. [`Volume::resolve`] decides about those that both have changed.
+fn unite_volumes((own, ours): (&Object, &Record), (other, theirs): (&Object, &Record)) -> Option<Volume> {
+    let is_news = |object: &Object, field: &str, to: &Record| {
+        object.fields.get(field).is_some_and(|version| !to.position.seen.has(*version))
+    };
+    let (mut value, mut contested) = (own.value.as_object()?.clone(), BTreeSet::new());
+    for (field, new) in
+        other.value.as_object()?.iter().filter(|(field, new)| own.value.get(field) != Some(new))
+    {
+        match (is_news(own, field, theirs), is_news(other, field, ours)) {
+            (true, false) => {}
+            (false, true) => drop(value.insert(field.clone(), new.clone())),
+            _ => drop(contested.insert(field.as_str())),
+        }
+    }
+    let united = Volume::deserialize(Value::Object(value)).ok()?;
+    Some(united.resolve(&Volume::deserialize(&other.value).ok()?, &contested))
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
 
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
@@ -75,26 +102,59 @@ mod tests {
         record.list().flat_map(of).collect()
     }
 
+    fn edit(record: &mut Record, writer: u64, change: impl FnOnce(&mut Volume)) {
+        let mut volume = volume::named(record, "web").pop().unwrap_or_default();
+        volume.name = "web".into();
+        change(&mut volume);
+        let counter = record.position.last.map_or(1, |last| last.counter + 1);
+        record.update(Version { writer, counter }, |draft| draft.put(&volume));
+    }
+
+    fn merged(here: impl FnOnce(&mut Volume), there: impl FnOnce(&mut Volume)) -> Record {
+        let mut ours = Record::default();
+        edit(&mut ours, 1, |web| web.nodes = ["a".into()].into());
+        let mut theirs = ours.clone();
+        edit(&mut ours, 1, here);
+        edit(&mut theirs, 2, there);
+        ours.update(Version { writer: 1, counter: 3 }, |draft| merge(draft, &theirs));
+        ours
+    }
+
+    fn policy(replicas: usize) -> impl FnOnce(&mut Volume) {
+        move |web| web.policy = Some(Policy { replicas, ..Policy::default() })
+    }
+
+    fn tag(text: &'static str) -> impl FnOnce(&mut Volume) {
+        |web| web.tags = [text.to_owned()].into()
+    }
+
+    #[test]
+    fn changes_to_different_fields_of_a_volume_are_combined() {
+        for record in [merged(policy(2), tag("x")), merged(tag("x"), policy(2))] {
+            let web = volume::named(&record, "web").remove(0);
+            assert_eq!((web.policy.map(|policy| policy.replicas), web.tags.len()), (Some(2), 1));
+            assert!(!web.policy_conflict && !web.tags_conflict);
+        }
+    }
+
     #[test]
     fn a_dropped_policy_is_a_conflict_until_one_is_set() {
-        let edit = |record: &mut Record, writer, counter, edit| {
-            let update = Update { name: "web".into(), among: ["a".into()].into(), edit };
-            record.update(Version { writer, counter }, |draft| volume::update(draft, &update)).unwrap();
-        };
-        let policy = |replicas| Edit::Policy(Some(Policy { replicas, ..Policy::default() }));
         let has_conflict = |record: &Record| volume::named(record, "web")[0].policy_conflict;
-        let web = Volume { name: "web".into(), nodes: ["a".into()].into(), ..Volume::default() };
-        for (replicas, expected) in [(2, false), (3, true)] {
-            let mut ours = Record::default();
-            edit(&mut ours, 1, 1, Edit::Create(web.clone()));
-            let mut theirs = ours.clone();
-            edit(&mut ours, 1, 2, policy(2));
-            edit(&mut theirs, 2, 2, policy(replicas));
-            ours.update(Version { writer: 1, counter: 3 }, |draft| merge(draft, &theirs));
-            assert_eq!(has_conflict(&ours), expected);
-            edit(&mut ours, 1, 4, policy(2));
-            assert!(!has_conflict(&ours));
-        }
+        assert!(!has_conflict(&merged(policy(2), policy(2))));
+        let mut record = merged(policy(2), policy(3));
+        assert!(has_conflict(&record));
+        let update = Update { name: "web".into(), among: ["a".into()].into(), edit: Edit::Policy(None) };
+        record.update(Version { writer: 1, counter: 4 }, |draft| volume::update(draft, &update)).unwrap();
+        assert!(!has_conflict(&record));
+    }
+
+    #[test]
+    fn dropped_tags_are_a_conflict_until_they_are_set() {
+        let mut record = merged(tag("x"), tag("y"));
+        let web = volume::named(&record, "web").remove(0);
+        assert!(web.tags_conflict);
+        let set = |draft: &mut Draft<'_>| volume::set_tags(draft, "web", &web.id, &web.tags, &web.tags);
+        assert!(!record.update(Version { writer: 1, counter: 4 }, set).unwrap().unwrap().tags_conflict);
     }
 
     proptest! {

@@ -51,6 +51,8 @@ impl Seen {
 pub trait Kind: Serialize + DeserializeOwned {
     /// The start of its keys, with a final slash.
     const PREFIX: &'static str;
+    /// Whether each field has a version of its own, so that a merge can combine changes to different fields.
+    const HAS_FIELD_VERSIONS: bool = false;
 
     /// The rest of its key.
     fn id(&self) -> Cow<'_, str>;
@@ -62,6 +64,9 @@ pub struct Object {
     pub(crate) created: Version,
     pub(crate) modified: Version,
     pub(crate) value: Value,
+    /// The fields that have changed since its creation, if its kind [has such versions](Kind::HAS_FIELD_VERSIONS).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) fields: BTreeMap<String, Version>,
 }
 
 /// Where a record is in its history.
@@ -210,13 +215,20 @@ impl Draft<'_> {
     /// Creates or replaces an object.
     pub fn put<K: Kind>(&mut self, object: &K) {
         // Our kinds have only strings as map keys, so this cannot fail.
-        self.put_value(key::<K>(&object.id()), serde_json::to_value(object).unwrap_or_default());
+        let value = serde_json::to_value(object).unwrap_or_default();
+        self.put_value(key::<K>(&object.id()), value, K::HAS_FIELD_VERSIONS);
     }
 
-    pub(crate) fn put_value(&mut self, key: String, value: Value) {
-        let modified = self.transaction.version;
-        let created = self.record.objects.get(&key).map_or(modified, |old| old.created);
-        self.transaction.writes.insert(key, Some(Object { created, modified, value }));
+    pub(crate) fn put_value(&mut self, key: String, value: Value, has_field_versions: bool) {
+        let (modified, old) = (self.transaction.version, self.record.objects.get(&key));
+        let created = old.map_or(modified, |old| old.created);
+        let mut fields = BTreeMap::new();
+        if let Some((old, new)) = old.filter(|_| has_field_versions).zip(value.as_object()) {
+            let changed = new.iter().filter(|(name, value)| old.value.get(name) != Some(value));
+            fields.clone_from(&old.fields);
+            fields.extend(changed.map(|(name, _)| (name.clone(), modified)));
+        }
+        self.transaction.writes.insert(key, Some(Object { created, modified, value, fields }));
     }
 
     /// Returns an ID that no other transaction gets.

@@ -38,6 +38,9 @@ pub struct Volume {
     /// What a program has noted about it, such as that it owns the volume.
     #[serde(default)]
     pub tags: BTreeSet<String>,
+    /// Two epochs had different tags, and nobody has set them since.
+    #[serde(default)]
+    pub tags_conflict: bool,
 }
 
 /// The disk of a former replica.
@@ -66,15 +69,20 @@ pub struct Policy {
 }
 
 impl Volume {
-    /// Combines the entries that two epochs have changed. Neither tells which field that was, so the administrator decides.
-    pub(crate) fn unite(self, other: &Self) -> Self {
-        let policy_conflict = self.policy_conflict || other.policy_conflict || self.policy != other.policy;
-        Self { policy_conflict, ..self }
+    /// Decides the fields that two epochs have both changed. Those that follow the resource file are corrected from it.
+    pub(crate) fn resolve(mut self, other: &Self, contested: &BTreeSet<&str>) -> Self {
+        self.policy_conflict |= contested.contains("policy");
+        self.tags_conflict |= contested.contains("tags");
+        if contested.contains("old-disks") {
+            self.old_disks.extend(other.old_disks.iter().cloned());
+        }
+        Self { clients: &self.clients & &self.nodes, ..self }
     }
 }
 
 impl Kind for Volume {
     const PREFIX: &'static str = "volume/";
+    const HAS_FIELD_VERSIONS: bool = true;
 
     fn id(&self) -> Cow<'_, str> {
         format!("{}/{}", self.name, self.id).into()
@@ -140,7 +148,7 @@ pub fn set_tags(
     if volume.tags != *old && volume.tags != *new {
         return Err(Refusal::TagsChanged(volume.name));
     }
-    volume.tags.clone_from(new);
+    (volume.tags, volume.tags_conflict) = (new.clone(), false);
     draft.put(&volume);
     Ok(Some(volume))
 }

@@ -1,4 +1,4 @@
-//! A volume that does not meet its policy, and what an unfinished rebuild has left on this node.
+//! A volume that does not meet its policy or has a conflict in the record, and what an unfinished rebuild has left on this node.
 
 use std::collections::BTreeMap;
 
@@ -49,26 +49,30 @@ fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
 }
 
 fn conflicts(volumes: &[Volume]) -> Vec<Problem> {
-    let of = |Volume { name, policy, .. }: &Volume| {
+    let own = volumes.iter().filter(|one| one.nodes.iter().any(|node| is_local(node)));
+    own.flat_map(|one| [policy_conflict(one), tags_conflict(one)]).flatten().collect()
+}
+
+fn policy_conflict(Volume { name, policy, policy_conflict, .. }: &Volume) -> Option<Problem> {
+    policy_conflict.then(|| {
         let option =
             policy.as_ref().map_or("--off".to_owned(), |policy| format!("--replicas {}", policy.replicas));
         let text = format!(
-            "The two sides of a partition had different policies for {name}, and one was dropped. 'palisade volume policy {name}' shows the other; confirm or change it."
+            "The two sides of a partition set different policies for {name}, and one was dropped. 'palisade volume policy {name}' shows the other; confirm or change it."
         );
         let remedy = format!("palisade volume policy {name} {option}");
-        problem(
-            Level::Weak,
-            name,
-            "conflicting policies; set one with 'palisade volume policy'",
-            text,
-            vec![remedy],
-        )
-    };
-    volumes
-        .iter()
-        .filter(|one| one.policy_conflict && one.nodes.iter().any(|node| is_local(node)))
-        .map(of)
-        .collect()
+        let short = "conflicting policies; set one with 'palisade volume policy'";
+        problem(Level::Weak, name, short, text, vec![remedy])
+    })
+}
+
+fn tags_conflict(Volume { name, tags_conflict, .. }: &Volume) -> Option<Problem> {
+    tags_conflict.then(|| {
+        let text = format!(
+            "The two sides of a partition set different tags for {name}, and those of one side were dropped. Confirm or change the others with 'PUT /v1/volumes/{name}/tags'; see api.md."
+        );
+        problem(Level::Weak, name, "conflicting tags; set them through the API", text, Vec::new())
+    })
 }
 
 fn old_disks(volumes: &[Volume]) -> Vec<Problem> {
@@ -115,4 +119,21 @@ fn failed_rebuilds(volumes: &[Volume]) -> Vec<Problem> {
         })
     };
     volumes.iter().filter(|volume| volume.rebuilding).filter_map(of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conflicts_are_reported_on_the_nodes_of_the_volume() {
+        let volume = |node: String| Volume {
+            nodes: [node].into(),
+            policy_conflict: true,
+            tags_conflict: true,
+            ..Volume::default()
+        };
+        assert_eq!(conflicts(&[volume(palisade_os::hostname())]).len(), 2);
+        assert!(conflicts(&[volume("elsewhere".to_owned())]).is_empty());
+    }
 }
