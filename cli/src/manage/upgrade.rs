@@ -1,11 +1,12 @@
 //! `palisade upgrade`: switches all nodes to the installed version, one at a time.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_api::call;
-use palisade_os::Deadline;
+use palisade_os::{Deadline, file};
 
 use super::node::maintenance;
 use super::upgrade_engine;
@@ -18,9 +19,9 @@ use crate::node::{overview, upgrade as local};
 use crate::output;
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Node, Nodes, is_unsupported};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::outcome::exit_status;
-use crate::remote::{catalog, discover, leftovers};
+use crate::remote::{attempt, catalog, discover, leftovers};
 
 /// How long the volumes may lack redundancy after a step, while no resync runs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 ///
 /// Install the new packages on every node first. Engines are replaced while they run where that is possible, and restarted
 /// otherwise; services move to another node for that. Every volume must be fully redundant before each step. The command
-/// stops at the first problem; repeat it to continue.
+/// stops at the first problem; repeat it to continue. If it loses its terminal, the manager finishes it.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
@@ -55,13 +56,17 @@ enum Command {
 pub fn run(args: &Args) -> i32 {
     match &args.command {
         Some(Command::Engine(args)) => upgrade_engine::run(args),
-        None => exit_status("upgrade", upgrade(args)),
+        None => {
+            attempt::resume_here();
+            // A retry would spread a faulty version to the next node.
+            exit_status("upgrade", upgrade(args).inspect_err(|_| attempt::give_up()))
+        }
     }
 }
 
 fn upgrade(args: &Args) -> Result<()> {
     let names = discover::overviews().into_keys().collect();
-    let nodes = Nodes::connect(&names, &lock_holder("upgrade"))?;
+    let nodes = Nodes::connect(&names, &Holder::new("upgrade"))?;
     let mut reasons = Errors::default();
     let mut all: Vec<(String, Facts)> = Vec::new();
     for (node, facts) in nodes.results::<Facts>(&Task::Upgrade(local::Task::Inspect)) {
@@ -79,6 +84,10 @@ fn upgrade(args: &Args) -> Result<()> {
     }
     reasons.check()?;
     if !args.dry_run {
+        if !attempt::is_retry() {
+            file::create_dirs(&palisade_control::runtime_dir())?;
+            std::fs::write(begun_mark(), "").context("cannot note the start of the upgrade")?;
+        }
         nodes.claim(None, &Parties::loosely(&nodes))?;
         import_volumes(&nodes)?;
     }
@@ -98,6 +107,10 @@ fn upgrade(args: &Args) -> Result<()> {
         return Ok(());
     }
     interrupted.iter().try_for_each(|node| maintenance::set(node, false))?;
+    ensure!(
+        all.is_empty() || file::exists(&begun_mark()),
+        "this node has rebooted during the upgrade; check that the new version is not the cause, and repeat the command"
+    );
     for (name, _) in &all {
         upgrade_node(name).map_err(|why| {
             Errors::from(why).and(anyhow!("stopped at {name}; fix the cause, and repeat the command"))
@@ -108,10 +121,15 @@ fn upgrade(args: &Args) -> Result<()> {
     Ok(())
 }
 
+/// Exists if an upgrade was started on this node since its last boot.
+fn begun_mark() -> PathBuf {
+    palisade_control::runtime_dir().join("upgrade-begun")
+}
+
 fn upgrade_node(name: &str) -> Result<()> {
     let status = redundant()?;
     let names = status.nodes.iter().map(|node| node.name.clone()).collect();
-    let nodes = Nodes::connect(&names, &lock_holder("upgrade"))?;
+    let nodes = Nodes::connect(&names, &Holder::new("upgrade"))?;
     let node = nodes.get(name)?;
     let facts: Facts = node.request(&Task::Upgrade(local::Task::Inspect))?;
     let mut left: BTreeMap<String, (Engine, String)> = BTreeMap::new();
@@ -165,6 +183,7 @@ fn redundant() -> Result<Status> {
     let mut deadline = Deadline::after(RECOVERY_TIMEOUT);
     let mut quiet = Some(Deadline::after(QUIET_WAIT));
     loop {
+        attempt::check_cancelled()?;
         let status = status::gather(Some(STATUS_TIMEOUT));
         let volumes = status.volumes.iter().filter(|volume| !volume.is_whole());
         let mut reasons: Errors = volumes

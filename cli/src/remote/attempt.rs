@@ -37,6 +37,7 @@ static HAS_LOST_NODE: AtomicBool = AtomicBool::new(false);
 /// How the managers repeat this command.
 struct Continuation {
     resume: Resume,
+    scope: Scope,
     /// `None` stands for the command line as it was typed.
     script: Option<Script>,
 }
@@ -96,17 +97,23 @@ pub fn begin() -> Result<()> {
 
 /// Declares that the command can be repeated on any node of its volume.
 pub fn resume_anywhere() {
-    let _ = RESUME.set(Continuation { resume: Resume::Anywhere, script: None });
+    let _ = RESUME.set(Continuation { resume: Resume::Anywhere, scope: Scope::Volumes, script: None });
 }
 
 /// Declares that the command can be repeated on this node.
 pub fn resume_here() {
-    let _ = RESUME.set(Continuation { resume: here(), script: None });
+    let _ = RESUME.set(Continuation { resume: here(), scope: Scope::Volumes, script: None });
+}
+
+/// As [`resume_here`], for a command that changes which nodes there are. Any later change supersedes it.
+pub fn resume_node_change() {
+    let _ = RESUME.set(Continuation { resume: here(), scope: Scope::Node, script: None });
 }
 
 /// Declares that the command continues on this node as another one.
 pub fn resume_here_as(script: Script) {
-    let _ = RESUME.set(Continuation { resume: here(), script: Some(script) });
+    // Any option may be in a later step.
+    let _ = RESUME.set(Continuation { resume: here(), scope: Scope::Options, script: Some(script) });
 }
 
 fn here() -> Resume {
@@ -122,6 +129,12 @@ pub fn is_retry() -> bool {
     ticket().is_some_and(|ticket| ticket.attempt > 1)
 }
 
+/// Whether this node knows of an unfinished job with this command.
+pub fn is_unfinished(command: &str) -> bool {
+    let jobs = manager::peek(&call::known_jobs()).unwrap_or_default();
+    jobs.iter().any(|job| job.command == command && !job.state.is_final())
+}
+
 pub fn has_claimed() -> bool {
     HAS_CLAIMED.load(Relaxed)
 }
@@ -134,7 +147,7 @@ pub fn claimed(operation: &Operation) {
     }
 }
 
-fn register(operation: &Operation, Continuation { resume, script }: &Continuation) -> Result<()> {
+fn register(operation: &Operation, Continuation { resume, scope, script }: &Continuation) -> Result<()> {
     let args: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
     let mut job = Job {
         status: Status {
@@ -149,14 +162,13 @@ fn register(operation: &Operation, Continuation { resume, script }: &Continuatio
         } else {
             resume.clone()
         },
-        scope: if args.first().is_some_and(|word| word == "node") { Scope::Node } else { Scope::Volumes },
+        scope: *scope,
         args,
         ..Job::default()
     };
     if let Some(Script { command, args, input, volumes }) = script {
         (job.status.command, job.args) = (command.clone(), args.clone());
-        // Any option may be in a later step.
-        (job.input, job.status.planned, job.scope) = (Some(input.clone()), volumes.clone(), Scope::Options);
+        (job.input, job.status.planned) = (Some(input.clone()), volumes.clone());
     }
     let journal = Journal::lock(&journal::path(&palisade_api::directory(), &job.ticket()))?;
     // First, because a request that times out may still take effect.

@@ -34,7 +34,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// A command about whole nodes.
+    /// A command about whole nodes, such as `node add dave`, for the history and for others that wait for its lock.
     pub fn new(command: &str) -> Self {
         Self { command: command.to_owned(), volumes: None }
     }
@@ -193,9 +193,4 @@ pub fn end<T>(result: Result<T>) -> Result<T> {
             .and_then(|home| home.manager(call::end(&End { operation, outcome })));
     }
     result
-}
-
-/// Describes a command, such as `volume delete web`, for the history and for others that wait for its lock.
-pub fn lock_holder(command: &str) -> Holder {
-    Holder::new(command)
 }

@@ -9,7 +9,7 @@ use palisade_os::Deadline;
 
 use super::enrol::Parties;
 use super::nodes::{Absent, Node, Nodes};
-use super::operation::{self, Holder};
+use super::operation::Holder;
 use super::{catalog, leftovers, pending};
 use crate::config::edit::{self, Edit};
 use crate::config::layout::{Layout, Member};
@@ -558,7 +558,7 @@ pub fn check_same_volume(layout: &Layout, nodes: &[(String, Facts)]) -> Result<(
 }
 
 pub fn lock_holder(what: &str, name: &str) -> Holder {
-    operation::lock_holder(&format!("volume {what}")).of(&[name])
+    Holder::new(&format!("volume {what}")).of(&[name])
 }
 
 /// Whether a node has a finished volume that this node is no part of. Then this node has only the remains of a move or of an

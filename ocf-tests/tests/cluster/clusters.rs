@@ -3,7 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    add_firewall, booted, fails, interrupt, plans, remove_firewall, servers, shows, some_servers, succeeds,
+    add_firewall, booted, fails, interrupt, job_of, kill_at, plans, remove_firewall, servers, shows,
+    some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -15,6 +16,25 @@ const PLACEHOLDER: &str = "totem {\nversion: 2\ncluster_name: debian\ncrypto_cip
 
 fn online(lab: &Lab, node: &str, nodes: &str) {
     shows(lab, node, "crm_mon -1", &format!("Online: [ {nodes} ]"));
+}
+
+#[test]
+fn a_killed_create_is_finished_unless_the_cluster_is_destroyed() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    let wait = || format!("palisade job wait {}", job_of(&lab, "alice", "cluster create"));
+    kill_at(&lab, "alice", CREATE, "starting Corosync");
+    // The job cannot continue without this program.
+    succeeds(&lab, "bob", "mv /usr/sbin/pacemakerd /root/");
+    succeeds(&lab, "alice", "palisade cluster destroy palisade --yes --local");
+    succeeds(&lab, "bob", "mv /root/pacemakerd /usr/sbin/");
+    fails(&lab, "alice", &wait(), &["superseded"]);
+    succeeds(&lab, "alice", "test ! -e /etc/corosync/authkey");
+
+    kill_at(&lab, "alice", CREATE, "starting Corosync");
+    succeeds(&lab, "bob", &wait());
+    online(&lab, "charlie", "alice bob charlie");
+    succeeds(&lab, "bob", "cibadmin -Q | grep fence_palisade");
 }
 
 #[test]

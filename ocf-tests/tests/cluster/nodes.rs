@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    Load, NODES, REPLICATION, add_firewall, create_cluster, fails, healthy, interrupt, power_on,
-    remove_firewall, servers, shell, shows, some_servers, succeeds,
+    Load, NODES, REPLICATION, add_firewall, create_cluster, fails, healthy, interrupt, job_of, kill_at,
+    power_on, remove_firewall, servers, shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -290,15 +290,22 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     fails(&lab, "alice", "palisade status >&2", &["bob: palisade.toml is invalid"]);
     fails(&lab, "bob", "palisade explain web >&2", &["palisade.toml is invalid"]);
     succeeds(&lab, "bob", "rm /etc/palisade/palisade.toml && palisade drbdadm disconnect web:charlie");
-    succeeds(
-        &lab,
-        "bob",
-        "sh -c 'echo $$; PALISADE_RESUME=no exec palisade upgrade 2>&1' | \
-         { read -r pid; grep -q \"waiting: 'web' is\" && kill -KILL $pid; }",
+    let job = |verb| format!("palisade job {verb} {}", job_of(&lab, "bob", "upgrade"));
+    kill_at(&lab, "bob", "palisade upgrade", "waiting: 'web' is");
+    shows(&lab, "alice", &job("show --json"), "\"attempt\": 2");
+    succeeds(&lab, "alice", &job("cancel"));
+    // The removal of this file stands in for a reboot.
+    kill_at(&lab, "bob", "palisade upgrade", "waiting: 'web' is");
+    succeeds(&lab, "bob", "rm /run/palisade/upgrade-begun");
+    shows(&lab, "alice", &job("show"), "has rebooted during the upgrade");
+    kill_at(&lab, "bob", "palisade upgrade", "waiting: 'web' is");
+    succeeds(&lab, "bob", "install /bin/false /usr/sbin/palisaded && palisade drbdadm connect web:charlie");
+    succeeds(&lab, "alice", &format!("! {}", job("wait")));
+    let failed = succeeds(&lab, "alice", &job("show --json"));
+    assert!(
+        failed.contains("bob: the installed engine does not run") && failed.contains("\"attempt\": 2"),
+        "{failed}"
     );
-    succeeds(&lab, "bob", "palisade drbdadm connect web:charlie");
-    succeeds(&lab, "bob", "install /bin/false /usr/sbin/palisaded");
-    fails(&lab, "alice", "palisade upgrade", &["bob: the installed engine does not run"]);
     succeeds(&lab, "bob", "ln -f /root/engine /usr/sbin/palisaded");
 
     // These devices do not outlive their engines.

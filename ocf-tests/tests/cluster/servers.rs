@@ -82,15 +82,27 @@ pub fn shows(lab: &Lab, node: &str, line: &str, text: &str) {
 /// Kills a command as soon as it reports a step. The managers do not resume it.
 #[track_caller]
 pub fn interrupt(lab: &Lab, node: &str, command: &str, step: &str) {
-    let mut running = lab
-        .begin(node, &["sh", "-c", &format!("echo $$ > /tmp/pid; export PALISADE_RESUME=no; exec {command}")])
-        .unwrap();
+    kill_at(lab, node, &format!("env PALISADE_RESUME=no {command}"), step);
+}
+
+/// Kills a command as soon as it reports a step.
+#[track_caller]
+pub fn kill_at(lab: &Lab, node: &str, command: &str, step: &str) {
+    let mut running = lab.begin(node, &["sh", "-c", &format!("echo $$ > /tmp/pid; exec {command}")]).unwrap();
     let mut lines = BufReader::new(running.stderr.take().unwrap()).lines().map(Result::unwrap);
     let mut seen = Vec::new();
     let is_reached = lines.by_ref().inspect(|line| seen.push(line.clone())).any(|line| line.contains(step));
     assert!(is_reached, "{command}: no step '{step}' in {seen:?}");
     succeeds(lab, node, "kill -KILL $(cat /tmp/pid)");
     assert!(!running.wait().unwrap().success());
+}
+
+/// Returns the ID of the latest job whose command contains a text.
+pub fn job_of(lab: &Lab, node: &str, command: &str) -> String {
+    let jobs = succeeds(lab, node, "palisade job list --all --json");
+    let jobs: Vec<serde_json::Value> = serde_json::from_str(&jobs).unwrap();
+    let job = jobs.iter().rfind(|job| job["command"].as_str().unwrap().contains(command));
+    job.unwrap()["id"].as_str().unwrap().to_owned()
 }
 
 /// No command can finish on the node, because another drbdadm seems to be at work, until `systemctl stop hold`.

@@ -16,7 +16,7 @@ use crate::node::backup::repository;
 use crate::node::message::{DiskRequest, Facts, Task};
 use crate::node::transport::CONNECT_TIMEOUT;
 use crate::remote::nodes::Node;
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 
 impl Executor<'_> {
     pub fn check(&self, steps: &[Step]) -> Result<()> {
@@ -84,7 +84,7 @@ impl Executor<'_> {
             !has_site || volume.replicas.is_some() || args.nodes().len() > 2,
             "an asynchronous replica needs three other nodes; add a tiebreaker"
         );
-        create::rehearse(&args, &lock_holder("apply").of(&[name]))?;
+        create::rehearse(&args, &Holder::new("apply").of(&[name]))?;
         service
             .filter(|_| volume.replicas.is_none())
             .map_or(Ok(()), |service| self.service(name, service)?.on_new(volume, args.network).rehearse())

@@ -21,7 +21,7 @@ use crate::node::transport::CONNECT_TIMEOUT;
 use crate::node::{self, manager};
 use crate::remote::catalog;
 use crate::remote::nodes::{Node, Nodes, is_unsupported};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pending::delivery;
 
 /// The volumes of this node, of its cluster and group, and of the definition, and those that share a replica's node with them. Fails
@@ -71,7 +71,7 @@ fn add_entries(observed: &mut Observed) -> Result<()> {
 
 /// The locks wait for a running command, and deliver what a node has missed.
 fn ask(hosts: &BTreeSet<String>, command: &str, is_needed: &impl Fn(&str) -> bool) -> Result<Descriptions> {
-    let (nodes, absent) = Nodes::available(hosts, &lock_holder(command).of(&[]))?;
+    let (nodes, absent) = Nodes::available(hosts, &Holder::new(command).of(&[]))?;
     let missing: Errors = absent
         .iter()
         .filter(|(node, _)| is_needed(node))

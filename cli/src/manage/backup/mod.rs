@@ -93,5 +93,5 @@ pub fn warn_of_state(backup: &Backup) -> Finished {
 }
 
 fn lock_holder(command: &str, name: &str) -> Holder {
-    operation::lock_holder(&format!("backup {command} {name}")).of(&[name])
+    Holder::new(&format!("backup {command} {name}")).of(&[name])
 }

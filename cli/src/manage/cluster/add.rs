@@ -19,7 +19,7 @@ use crate::node::pacemaker::Tool;
 use crate::node::{cluster as local, inventory};
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Node, Nodes};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 
 /// Add a node to the cluster
@@ -55,7 +55,7 @@ pub fn run(args: &Args) -> Result<()> {
     Conf::check_ours()?;
     check_spelling([&args.node], &Conf::member_names())?;
     let members = Conf::installed()?.node_names().into_iter().chain([args.node.clone()]).collect();
-    let (nodes, reasons) = Nodes::reach(&members, &lock_holder(&format!("cluster add {}", args.node)));
+    let (nodes, reasons) = Nodes::reach(&members, &Holder::new(&format!("cluster add {}", args.node)));
     Plan::new(&nodes, args, None, reasons)?.execute()
 }
 

@@ -22,7 +22,7 @@ use crate::output::listed;
 use crate::remote::dry_run;
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::Nodes;
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 
 const NAME: &str = "palisade";
@@ -46,7 +46,7 @@ const FENCING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Create a Pacemaker cluster with fencing, or complete one that exists
 ///
 /// Checks all nodes before it changes any. Three or more nodes are fenced by fence_palisade unless you choose another
-/// method; two nodes need --fence-devices. If the command is interrupted, repeat it to resume.
+/// method; two nodes need --fence-devices. If the command loses its terminal, the manager finishes it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// All nodes, named as in 'uname -n'
@@ -73,7 +73,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<()> {
     let members: BTreeSet<String> = args.nodes.iter().cloned().collect();
     let method = check_arguments(args, &members)?;
-    let (nodes, mut reasons) = Nodes::reach(&members, &lock_holder("cluster create"));
+    let (nodes, mut reasons) = Nodes::reach(&members, &Holder::new("cluster create"));
     let servers = join::inspect(&nodes, &mut reasons);
     // Before the check of the fence agent, which then needs no ssh between the other nodes.
     if reasons.is_empty() && !dry_run::is_enabled() {

@@ -17,10 +17,10 @@ use crate::node::message::Task;
 use crate::node::service::in_cluster::Service;
 use crate::node::{cluster as local, tool};
 use crate::output::listed;
-use crate::remote::dry_run;
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::Nodes;
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
+use crate::remote::{attempt, dry_run};
 
 /// Stop the cluster and remove its configuration from all nodes
 ///
@@ -50,7 +50,7 @@ pub fn run(args: &Args) -> Result<()> {
     let mut members = conf.node_names();
     members.retain(|node| !args.local && !conf.is_placeholder() && !is_local(node));
     members.insert(palisade_os::hostname());
-    let nodes = Nodes::connect(&members, &lock_holder("cluster destroy")).map_err(|why| {
+    let nodes = Nodes::connect(&members, &Holder::new("cluster destroy")).map_err(|why| {
         Errors::from(why)
             .and(anyhow!("start those nodes, or run the command with --local on each of the others"))
     })?;
@@ -87,7 +87,8 @@ pub fn run(args: &Args) -> Result<()> {
     }
     dry_run::stop(|| facts.iter().map(|(node, _)| format!("{node}: would stop and leave cluster '{name}'")))?;
     let is_member = |node: &str| facts.iter().any(|(member, _)| member == node);
-    if !args.local {
+    // The claim supersedes an interrupted 'cluster create', which would undo this command.
+    if !args.local || attempt::is_unfinished("cluster create") {
         nodes.claim(None, &Parties::loosely(&nodes.only(is_member)))?;
     }
     notice("stopping Pacemaker and Corosync");

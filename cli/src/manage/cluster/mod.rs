@@ -1,4 +1,4 @@
-//! `palisade cluster`: sets up Corosync and Pacemaker over ssh. What it writes is ordinary configuration.
+//! `palisade cluster`: sets up Corosync and Pacemaker. What it writes is ordinary configuration.
 //!
 //! It keeps no record of its own. A node gets `corosync.conf` last, so an interrupted command leaves a cluster that the same
 //! command adopts and completes.
@@ -15,6 +15,7 @@ use palisade_pacemaker::cib::Cib;
 
 use crate::node::cluster as local;
 use crate::node::message::Task;
+use crate::remote::attempt;
 use crate::remote::nodes::Nodes;
 use crate::remote::outcome::exit_status;
 
@@ -32,6 +33,9 @@ pub enum Command {
 /// Runs a command, and returns the exit status.
 #[must_use]
 pub fn run(command: &Command) -> i32 {
+    if matches!(command, Command::Create(_) | Command::Add(_) | Command::Remove(_)) {
+        attempt::resume_node_change();
+    }
     let result = match command {
         Command::Create(args) => create::run(args),
         Command::Add(args) => add::run(args),

@@ -22,7 +22,7 @@ use crate::node::{self, cluster as local};
 use crate::output::listed;
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Absent, Node, Nodes};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 use crate::remote::pending;
 
@@ -42,7 +42,7 @@ pub fn run(args: &Args) -> Result<()> {
     Conf::check_ours()?;
     let (old, conf) = (&args.node, Conf::installed()?);
     let names = conf.node_names().into_iter().chain([old.clone()]).collect();
-    let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("cluster remove {old}")))?;
+    let (nodes, absent) = Nodes::available(&names, &Holder::new(&format!("cluster remove {old}")))?;
     execute(&nodes, &absent, old)
 }
 

@@ -19,7 +19,7 @@ use crate::node::transport::CONNECT_TIMEOUT;
 use crate::node::{pending as stored, snapshot};
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Node, Nodes};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::{dry_run, leftovers, pending};
 
 /// Give all nodes of a volume the resource, backup settings and snapshot schedule of one
@@ -40,7 +40,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let mut names = Overview::of_this_node().volumes.remove(name).unwrap_or_default();
     names.extend(stored::all().into_iter().filter(is_about).flat_map(|change| change.participants));
     names.extend([keep.clone(), palisade_os::hostname()]);
-    let holder = lock_holder(&format!("manager resolve {name} --keep {keep}")).of(&[name]);
+    let holder = Holder::new(&format!("manager resolve {name} --keep {keep}")).of(&[name]);
     let read = Task::ReadConfig { name: name.clone() };
     // This node's file may be the old one, and lack a member.
     let kept = Node::connect(keep, CONNECT_TIMEOUT).and_then(|node| node.request::<(String, String)>(&read));

@@ -13,7 +13,7 @@ use crate::node::action::Pending;
 use crate::node::overview::Overview;
 use crate::node::{listing, pending as stored};
 use crate::remote::nodes::Nodes;
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pending;
 
 /// A boot waits this long for the peers that are down.
@@ -83,7 +83,7 @@ fn attempt(mut names: BTreeSet<String>, adds_nodes: bool) -> Result<()> {
     let changes = listing::combine(&listings);
     let mut reasons = Errors::default();
     if changes.iter().any(is_due) {
-        let (locked, failures) = Nodes::lock(&up.names(), &lock_holder("node catch-up").of(&[]));
+        let (locked, failures) = Nodes::lock(&up.names(), &Holder::new("node catch-up").of(&[]));
         reasons.extend(failures.into_iter().chain(pending::deliver(&locked)));
     }
     if adds_nodes {

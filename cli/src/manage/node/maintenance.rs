@@ -25,7 +25,7 @@ use crate::output::listed;
 use crate::progress::{Progress, Work, resyncs};
 use crate::remote::dry_run;
 use crate::remote::nodes::{self, Node, Nodes};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 use crate::remote::service::sessions::check_restart;
 
@@ -100,7 +100,7 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
         services.iter().flat_map(|service| &service.nodes).filter(is_other).cloned().collect();
     // With this node's lock too: then two commands for different nodes never both pass the check.
     let online = status.node(name).filter(|node| node.is_online).map(|node| node.name.clone());
-    let holder = lock_holder(&format!("node maintenance {name} on"));
+    let holder = Holder::new(&format!("node maintenance {name} on"));
     let nodes = Nodes::connect(&others.into_iter().chain(online).collect(), &holder)?;
     let before = pacemaker.quorate_status()?;
     let running: Vec<&Service> = services.iter().filter(|service| !service.is_stopped).collect();

@@ -27,7 +27,7 @@ pub enum Command {
 #[must_use]
 pub fn run(command: &Command) -> i32 {
     if matches!(command, Command::Add(_) | Command::Replace(_) | Command::Remove(_)) {
-        attempt::resume_here();
+        attempt::resume_node_change();
     }
     let result = match command {
         Command::Add(args) => add::run(args),

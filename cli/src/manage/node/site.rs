@@ -21,7 +21,7 @@ use crate::node::overview::Overview;
 use crate::node::service::in_cluster::Service;
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Absent, Node, Nodes};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 use crate::remote::view::View;
 use crate::remote::{discover, dry_run};
@@ -89,7 +89,7 @@ impl Site {
             }
         }
         loop {
-            let (nodes, lost) = Nodes::available(&names, &lock_holder(command))?;
+            let (nodes, lost) = Nodes::available(&names, &Holder::new(command))?;
             absent.retain(|node, _| !nodes.has(node));
             absent.extend(lost);
             let overviews: BTreeMap<String, Overview> =

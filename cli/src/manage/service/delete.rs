@@ -18,7 +18,7 @@ use crate::node::service::{Intent, settings};
 use crate::node::{service as local, state};
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Absent, Node, Nodes, is_unsupported};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 use crate::remote::service::sessions::everywhere;
 use crate::remote::view::{self, View};
@@ -123,7 +123,7 @@ fn is_deleted(Args { name, delete_volume }: &Args) -> bool {
 
 /// Locks the nodes of the service, and the asynchronous replicas of its volume, which the cluster does not know.
 fn lock(name: &str, members: &BTreeSet<String>) -> Result<(Nodes, Absent)> {
-    let holder = lock_holder(&format!("service delete {name}")).of(&[name]);
+    let holder = Holder::new(&format!("service delete {name}")).of(&[name]);
     let (nodes, absent) = Nodes::available(members, &holder)?;
     let facts =
         nodes.survey::<Facts>(&Task::Inspect { name: name.to_owned(), disk: None }, &mut Errors::default());

@@ -11,7 +11,7 @@ use crate::errors::Errors;
 use crate::node::service::in_cluster::{ACTION_TIMEOUT, Service};
 use crate::remote::dry_run;
 use crate::remote::nodes::{self, Node, Nodes};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 use crate::remote::service::hold;
 use crate::remote::service::sessions::check_restart;
@@ -46,7 +46,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let nodes = Nodes::connect(
         &BTreeSet::from([from.to_owned()]),
-        &lock_holder(&format!("service move {name}")).of(&[]),
+        &Holder::new(&format!("service move {name}")).of(&[]),
     )?;
     relocate(pacemaker, &service, &before, nodes.get(from)?, args.node.as_ref(), args.cold)
 }

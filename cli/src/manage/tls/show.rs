@@ -34,7 +34,7 @@ pub fn run(args: &Args) -> Result<()> {
     let own = known.keys().find(|name| is_local(name)).cloned().unwrap_or(own);
     let (reports, mut reasons) = if args.ssh {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
-        let (nodes, reasons) = Nodes::reach(&all, &operation::lock_holder("tls").of(&[]));
+        let (nodes, reasons) = Nodes::reach(&all, &operation::Holder::new("tls").of(&[]));
         (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
     } else {
         (vec![(own.clone(), files::report(&own))], Errors::default())

@@ -16,7 +16,7 @@ use crate::node::service::requirements::{self, Findings, Question};
 use crate::node::service::settings;
 use crate::node::transport::CONNECT_TIMEOUT;
 use crate::remote::nodes::{Node, Nodes, is_unsupported};
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 
 /// The agent of NBD returns before the server listens.
@@ -31,7 +31,7 @@ pub fn everywhere(nodes: &Nodes, task: local::Task) -> Result<()> {
 /// Locks all nodes of a service, and then reads it. Fails if one has an earlier release, which would misread the result.
 pub fn lock(pacemaker: Pacemaker<'_>, command: &str, name: &str) -> Result<(Nodes, Cib, Service)> {
     let members = Service::find(&pacemaker.cib()?, name)?.nodes.into_iter().collect();
-    let nodes = Nodes::connect(&members, &lock_holder(&format!("service {command} {name}")).of(&[name]))
+    let nodes = Nodes::connect(&members, &Holder::new(&format!("service {command} {name}")).of(&[name]))
         .map_err(|why| {
             Errors::from(why).and(anyhow!("nothing was changed; this command needs all nodes of '{name}'"))
         })?;

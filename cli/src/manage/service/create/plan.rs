@@ -34,7 +34,7 @@ use crate::node::state::{is_open, is_up_to_date};
 use crate::node::{pacemaker, service as local, tasks};
 use crate::remote::leftovers;
 use crate::remote::nodes::Nodes;
-use crate::remote::operation::lock_holder;
+use crate::remote::operation::Holder;
 use crate::remote::pacemaker::Pacemaker;
 use crate::remote::service::sessions::{self, corosync_ms, read_files};
 use crate::remote::view::{self, find_layout};
@@ -83,7 +83,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
         }
     };
     let (nodes, mut reasons) =
-        Nodes::reach(&(&members | &remote), &lock_holder(&format!("service create {name}")).of(&[name]));
+        Nodes::reach(&(&members | &remote), &Holder::new(&format!("service create {name}")).of(&[name]));
     leftovers::check(&nodes, name)?;
     let (cib, command) = (pacemaker.cib()?, command_line(args));
     let is_resumed = is_resumed(&nodes, name, &command)?;
