@@ -1,6 +1,6 @@
 //! Which pool a disk is made in: one of `/etc/palisade/pools.toml`, or the only one that is there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -129,7 +129,13 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
         let known: Vec<Pool> = pools.values().cloned().collect();
         pools.extend(found().into_iter().filter(|(_, pool)| !known.contains(pool)));
     }
-    let unlisted = disks.iter().filter(|(_, path)| path.is_file() || path.starts_with(zfs::VOLUMES));
+    // One disk of each directory shows its pool.
+    let mut seen = BTreeSet::new();
+    let unlisted = disks.iter().filter(|(_, path)| {
+        !seen.contains(&path.parent())
+            && (path.is_file() || path.starts_with(zfs::VOLUMES))
+            && seen.insert(path.parent())
+    });
     for Disk { pool, .. } in unlisted.filter_map(|(_, path)| Disk::at(path).ok()) {
         if !pools.values().any(|known| *known == pool) {
             pools.insert(pool.to_string(), pool);

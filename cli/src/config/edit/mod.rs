@@ -95,7 +95,9 @@ pub fn section<'t>(name: &str, text: &'t str) -> Result<&'t str> {
 
 /// The words of a resource. Two files with the same ones differ only in comments, layout and other resources.
 pub fn words(name: &str, text: &str) -> Result<Vec<String>> {
-    Ok(tokens(section(name, text)?).into_iter().map(|(word, _)| word).collect())
+    let mut tokens = tokens(text);
+    let resource = resource(name, &tokens)?;
+    Ok(tokens.drain(resource.start..=resource.end).map(|(word, _)| word).collect())
 }
 
 /// Whether `palisade volume create` wrote the file.

@@ -171,7 +171,7 @@ impl<'r, 't> Parser<'r, 't> {
         let mut result = parser.file();
         for path in options.more {
             if result.is_ok() {
-                result = parser.nested_file(path, &open(source, path)?);
+                result = parser.nested_file(parser.file_name(path), &open(source, path)?);
             }
         }
         if let Err(problem) = result {
@@ -350,24 +350,28 @@ impl<'r, 't> Parser<'r, 't> {
     }
 
     #[allow(clippy::redundant_closure_for_method_calls)] // the method alone is for one lifetime only
-    fn nested_file(&mut self, path: &str, text: &[u8]) -> Parsed<()> {
-        self.nested(path, text, |parser| parser.file())
+    fn nested_file(&mut self, name: FileName, text: &[u8]) -> Parsed<()> {
+        self.nested(name, text, |parser| parser.file())
+    }
+
+    fn file_name(&self, path: &str) -> FileName {
+        FileName::new(path, &self.source.canonical(path))
     }
 
     /// Parses another file in between.
     fn nested<T>(
         &mut self,
-        path: &str,
+        name: FileName,
         text: &[u8],
         parse: impl FnOnce(&mut Parser<'_, '_>) -> Parsed<T>,
     ) -> Parsed<T> {
         if self.run.depth >= INCLUDE_DEPTH_MAX {
-            let (at, path) = (self.here(), path.to_owned());
+            let (at, path) = (self.here(), name.given);
             return Err(Box::new(Problem::IncludeTooDeep { at, path, limit: INCLUDE_DEPTH_MAX }));
         }
         self.run.begun += 1;
         self.at_most(self.run.begun, FILES_MAX, "included files and templates")?;
-        let name = Arc::new(FileName::new(path, &self.source.canonical(path)));
+        let name = Arc::new(name);
         self.run.files_read.insert(name.canonical.clone());
         self.run.depth += 1;
         let result = parse(&mut Parser::new(self.source, self.run, Lexer::new(name, text)));
@@ -402,7 +406,8 @@ impl<'r, 't> Parser<'r, 't> {
             }));
         }
         for path in found {
-            if self.run.files_read.contains(&self.source.canonical(&path)) {
+            let file = self.file_name(&path);
+            if self.run.files_read.contains(&file.canonical) {
                 continue;
             }
             let text = match open(self.source, &path) {
@@ -419,7 +424,7 @@ impl<'r, 't> Parser<'r, 't> {
                 }
                 Err(problem) => return Err(Box::new(problem)),
             };
-            self.nested_file(&path, &text)?;
+            self.nested_file(file, &text)?;
         }
         Ok(())
     }

@@ -186,7 +186,7 @@ impl Parser<'_, '_> {
         let seen = std::mem::take(&mut self.run.seen);
         let hosts_seen = std::mem::take(&mut self.run.hosts_seen);
         let ids_seen = std::mem::take(&mut self.run.ids_seen);
-        let common = self.nested(&path, &text, |parser| {
+        let common = self.nested(self.file_name(&path), &text, |parser| {
             parser.keyword("common", "common")?;
             let at = parser.here();
             parser.punct(b'{')?;
