@@ -288,7 +288,7 @@ pub enum Refusal {
     #[error("{} jobs are not finished; retry later", crate::job::UNFINISHED_MAX)]
     TooManyJobs,
     /// This attempt must stop.
-    #[error("job {0} was cancelled, superseded, or taken over by another node; see 'palisade job show {0}'")]
+    #[error("job {0} was cancelled, superseded, or taken over by another node")]
     JobStopped(String),
     /// No token has this secret.
     #[error("the token is unknown, was deleted or has been used; create a new one")]

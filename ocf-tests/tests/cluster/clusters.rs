@@ -73,6 +73,9 @@ fn a_cluster_is_created_changed_and_destroyed() {
     for step in ["writing corosync.conf", "starting Corosync", "setting up fencing"] {
         // From a machine that is not a member.
         interrupt(&lab, "dave", &create, step);
+        if step == "starting Corosync" {
+            shows(&lab, "alice", "palisade status", "run 'palisade cluster create alice bob charlie'");
+        }
     }
     assert!(
         succeeds(&lab, "dave", &create).contains("alice, bob, charlie are online, fenced by fence_palisade")

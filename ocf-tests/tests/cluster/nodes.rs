@@ -321,6 +321,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
          { read -r pid; grep -q ': in maintenance' && kill -KILL $pid; }",
     );
     shows(&lab, "charlie", "palisade explain disk", "is in maintenance for an upgrade");
+    shows(&lab, "charlie", "palisade status", "In maintenance for an upgrade");
     shows(&lab, "bob", "palisade upgrade --dry-run 2>&1", ": to take out of maintenance");
     assert!(succeeds(&lab, "bob", "palisade upgrade").contains("All nodes run version"));
     let status = healthy(&lab, "bob");

@@ -1,12 +1,14 @@
 //! What Pacemaker's configuration adds to the problems of a resource: a node in maintenance, or one that a peer has fenced.
+//! Also the problems of the cluster itself.
 
 use palisade_conf::hostnames_equal;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::cib::{Cib, Location};
 
-use crate::cib::RESTARTING;
+use crate::cib::{self, RESTARTING};
+use crate::config::is_local;
 use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem, problem};
-use crate::node::cluster::corosync;
+use crate::node::cluster::{self, corosync};
 use crate::node::fence::sentinel;
 use crate::node::service::in_cluster::FENCE_PREFIX;
 use crate::node::tool;
@@ -104,6 +106,28 @@ pub fn silence() -> Problem {
     problem(Level::Weak, SUBJECT, short, text, Vec::new())
 }
 
+/// A cluster that `palisade cluster create` has not finished. Pacemaker starts nothing in it.
+pub fn unfinished_cluster(cib: &Cib) -> Option<Problem> {
+    let awaits_fencing =
+        cib.switch("stonith-enabled") && !cib::has_watchdog(cib) && cib::primitives(cib).next().is_none();
+    (awaits_fencing || cluster::is_first_start(cib)).then(|| {
+        let nodes = Vec::from_iter(corosync::Conf::member_names()).join(" ");
+        let text = format!(
+            "The cluster is not set up completely; run 'palisade cluster create {nodes}', with the same options as before."
+        );
+        problem(Level::Weak, SUBJECT, "cluster is unfinished", text, Vec::new())
+    })
+}
+
+/// This node, if an upgrade has put it in maintenance.
+pub fn unfinished_upgrade(cib: &Cib) -> Option<Problem> {
+    let mut own = cib.nodes().filter(|node| node.attribute("#uname").is_some_and(is_local));
+    own.any(|node| node.attribute(RESTARTING).is_some()).then(|| {
+        let text = "In maintenance for an upgrade; if 'palisade job list' does not show one, run 'palisade upgrade'.";
+        problem(Level::Weak, SUBJECT, "upgrade is unfinished", text.to_owned(), Vec::new())
+    })
+}
+
 /// Whom Corosync cannot reach, if that leaves this node without a majority.
 pub fn isolation() -> Option<String> {
     let conf = corosync::Conf::installed().ok()?;
@@ -118,7 +142,7 @@ pub fn isolation() -> Option<String> {
 }
 
 pub fn missing_sentinel() -> Option<Problem> {
-    let text = "palisade-sentinel.service is not running, so this node would keep its services after a fence; unmask and start it.";
+    let text = "palisade-sentinel.service is not running, so this node would keep its services after a fence; start it, after unmasking it if necessary.";
     sentinel::is_missing()
         .then(|| problem(Level::Weak, SUBJECT, "sentinel is stopped", text.to_owned(), Vec::new()))
 }

@@ -5,9 +5,10 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use palisade_conf::{Config, HostView};
-use palisade_control::{ConnectionState, ResourceStatus, Settings, all_status, tiebreaker};
+use palisade_control::{ConnectionState, ResourceStatus, Role, Settings, all_status, tiebreaker};
 use palisade_os::Deadline;
 use palisade_pacemaker::cib::Cib;
+use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +132,9 @@ pub struct Cluster {
     /// The services that `palisade service convert` would change.
     #[serde(default)]
     pub unconverted: Vec<String>,
+    /// For each service, the nodes on which Pacemaker has not probed it yet.
+    #[serde(skip)]
+    pub unprobed: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -156,6 +160,25 @@ pub struct Waiting {
 }
 
 impl Cluster {
+    /// A new controller forgets what runs, and probes again. A service whose volume is still Primary is not down then.
+    fn await_probes(&mut self, resources: &[Resource]) {
+        for row in self.services.iter_mut().filter(|row| row.state == "down") {
+            let state = resources.iter().find(|one| one.name == row.name).and_then(|one| one.state.as_ref());
+            let is_primary = |node: &String| {
+                state.is_some_and(|state| {
+                    let mut peers = state.connections.iter().filter(|peer| peer.peer_role == Role::Primary);
+                    is_local(node) && state.role == Role::Primary || peers.any(|peer| peer.name == *node)
+                })
+            };
+            let mut unprobed = self.unprobed.get(&row.name).into_iter().flatten();
+            if unprobed
+                .any(|node| self.nodes.get(node).is_some_and(|node| node.is_online) && is_primary(node))
+            {
+                "starting".clone_into(&mut row.state);
+            }
+        }
+    }
+
     fn cannot_restart(&self, name: &str) -> Option<Problem> {
         let why = self.replicas.get(name)?.findings.problems.first()?;
         let node = self.services.iter().find(|row| row.name == name)?.node.as_ref()?;
@@ -283,12 +306,16 @@ pub fn report(timeout: Duration) -> Report {
     problems.extend(host::manager::problems());
     let pacemaker = host::pacemaker::Configuration::load();
     resources.iter_mut().for_each(|resource| pacemaker.explain(&resource.name, &mut resource.problems));
-    let cluster = cluster.recv_timeout(cluster_deadline.left()).ok().flatten();
+    let mut cluster = cluster.recv_timeout(cluster_deadline.left()).ok().flatten();
+    cluster.iter_mut().for_each(|cluster| cluster.await_probes(&resources));
     for one in &mut resources {
         one.problems.extend(cluster.as_ref().and_then(|cluster| cluster.cannot_restart(&one.name)));
     }
     let is_silent = is_in_cluster && cluster.is_none();
-    problems.extend(is_silent.then(host::pacemaker::silence));
+    let stored = is_in_cluster.then(host::cib).flatten();
+    let unfinished = stored.as_ref().and_then(host::pacemaker::unfinished_cluster);
+    problems.extend(unfinished.or_else(|| is_silent.then(host::pacemaker::silence)));
+    problems.extend(stored.as_ref().and_then(host::pacemaker::unfinished_upgrade));
     // It ends at the deadline by itself, unless Corosync hangs.
     let fencing = fencing.recv_timeout(cluster_deadline.left() + timeout / 10).ok().flatten();
     // Right after an upgrade it is not started yet, but no service is converted either.
@@ -298,7 +325,7 @@ pub fn report(timeout: Duration) -> Report {
         });
     problems.extend(needs_sentinel.then(host::pacemaker::missing_sentinel).flatten());
     problems.extend(is_in_cluster.then(host::pacemaker::suspended_daemon).flatten());
-    let stored = is_silent.then(host::cib).flatten();
+    let stored = stored.filter(|_| is_silent);
     let unknown_services =
         stored.iter().flat_map(Service::all).filter(|one| !one.is_stopped).map(|one| one.name).collect();
     sees.extend(
@@ -421,8 +448,18 @@ fn cluster() -> Option<Cluster> {
         unfenceable: settings::unfenceable(&cib, &status),
         held: all.iter().filter(|one| one.is_held).map(|one| one.name.clone()).collect(),
         stranded: is_dc.then(|| readiness::stranded(&cib, &status)),
+        unprobed: all.iter().map(|one| (one.name.clone(), unprobed(&cib, one))).collect(),
         unconverted: all.into_iter().filter(|one| !one.has_native_agents).map(|one| one.name).collect(),
     })
+}
+
+/// The replicas of a service for which the CIB has no result of any action.
+fn unprobed(cib: &Cib, service: &Service) -> BTreeSet<String> {
+    let states = cib.root().named("status").flat_map(|status| &status.children);
+    let is_result = |one: &Element| one.name == "lrm_resource" && one.id() == Some(&service.replica);
+    let probed: Vec<&str> =
+        states.filter(|state| state.walk().any(is_result)).filter_map(|state| state.get("uname")).collect();
+    service.replicas.iter().filter(|node| !probed.contains(&node.as_str())).cloned().collect()
 }
 
 fn votes(cib: &Cib, node: &str) -> bool {
@@ -447,4 +484,33 @@ fn waiting() -> Vec<Waiting> {
         })
     };
     pending::all().into_iter().flat_map(of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_service_that_is_being_probed_is_down_only_without_a_primary() {
+        let own = palisade_os::hostname();
+        for (role, is_probed, expected) in
+            [("Primary", false, "starting"), ("Primary", true, "down"), ("Secondary", false, "down")]
+        {
+            let mut cluster: Cluster = from_value(json!({
+                "has_quorum": true,
+                "nodes": {&own: {"is_online": true, "is_standby": false, "is_unclean": false}},
+                "services": [{"name": "db", "kind": "nbd", "state": "down", "replicas": [], "unavailable": [], "failed": []}],
+            }))
+            .unwrap();
+            cluster.unprobed.insert("db".to_owned(), (!is_probed).then(|| own.clone()).into_iter().collect());
+            let state = json!([{"name": "db", "role": role}]).to_string();
+            let mut resource: Resource =
+                from_value(json!({"name": "db", "hosts": [], "problems": []})).unwrap();
+            resource.state = ResourceStatus::read_all(&state).unwrap().pop();
+            cluster.await_probes(&[resource]);
+            assert_eq!(cluster.services[0].state, expected, "{role} {is_probed}");
+        }
+    }
 }

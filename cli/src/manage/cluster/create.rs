@@ -232,7 +232,7 @@ fn adopted(args: &Args, members: &BTreeSet<String>, servers: &[Server]) -> Resul
 
 /// Gives a new cluster its lasting options. An adopted one keeps its own.
 fn finish_first_start(pacemaker: Pacemaker<'_>) -> Result<()> {
-    if pacemaker.cib()?.root().walk().any(|element| element.id() == Some(local::QUICK_START)) {
+    if local::is_first_start(&pacemaker.cib()?) {
         let properties = PROPERTIES.map(|(name, value)| (name, value.to_owned())).into();
         pacemaker.load(&Cluster { properties, ..Cluster::default() })?;
         pacemaker.remove(&[local::QUICK_START])?;

@@ -17,6 +17,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use nix::unistd::User;
 use palisade_os::file::{self, PRIVATE, PUBLIC, failed};
 use palisade_os::{Deadline, child, program};
+use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -294,6 +295,11 @@ fn configure(conf: &str, key: Option<&[u8]>) -> Result<()> {
         file::replace(KEY_FILE.as_ref(), key, PRIVATE)?;
     }
     Ok(file::replace(corosync::FILE.as_ref(), conf, PUBLIC)?)
+}
+
+/// Whether a cluster still has [`QUICK_START`].
+pub fn is_first_start(cib: &Cib) -> bool {
+    cib.root().walk().any(|element| element.id() == Some(QUICK_START))
 }
 
 /// An empty configuration with [`QUICK_START`]. That of any running cluster is newer.
