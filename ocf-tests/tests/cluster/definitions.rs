@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::backups::new_repository;
-use crate::servers::{LOOP_DEVICES, create_cluster, fails, interrupt, shows, some_servers, succeeds};
+use crate::servers::{LOOP_DEVICES, create_cluster, fails, interrupt, job_of, shows, some_servers, succeeds};
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -135,16 +135,24 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     // A later file waits for that job, and so finds nothing to do.
     write(&format!("version = 1\n{}", volume("two")));
     assert_eq!(succeeds(&lab, "dave", APPLY), "");
-    succeeds(
-        &lab,
-        "alice",
-        "palisade job wait $(palisade job list --all | awk '/config apply/ { id = $1 } END { print id }')",
-    );
+    succeeds(&lab, "alice", &format!("palisade job wait {}", job_of(&lab, "alice", "config apply")));
     succeeds(
         &lab,
         "charlie",
         "palisade volume show one && palisade volume show two && palisade volume show pair | grep '12 MiB'",
     );
+
+    // It does not wait for a node that cannot continue.
+    write(&format!("version = 1\n{}", ["three", "four"].map(volume).concat()));
+    let kill = "until grep -qF '[2/' /tmp/said; do kill -0 $! || exit; done; kill -STOP $!";
+    let killed = "systemctl stop palisade-manager; kill -KILL $!";
+    succeeds(&lab, "dave", &format!("{APPLY} >/tmp/said 2>&1 & {kill}; {killed}"));
+    shows(&lab, "charlie", "palisade manager status", "port 7787");
+    let later = format!("echo \"version = 1\n{}\" | palisade config apply -", volume("four"));
+    shows(&lab, "charlie", &format!("{later} --dry-run 2>&1"), "is not finished, so this plan may change");
+    fails(&lab, "charlie", &later, &["is unfinished on dave, which is not responding"]);
+    succeeds(&lab, "dave", "systemctl start palisade-manager");
+    succeeds(&lab, "alice", &format!("palisade job wait {}", job_of(&lab, "alice", "config apply")));
 
     succeeds(&lab, "dave", "systemctl stop ssh palisade-manager");
     interrupt(&lab, "alice", &recover, "connecting the nodes");

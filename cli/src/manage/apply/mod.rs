@@ -89,9 +89,18 @@ fn apply(args: &Args) -> Result<()> {
     wanted.volumes.retain(|name, _| args.covers(name));
     wanted.services.retain(|name, _| args.covers(name));
     let extras = if args.prune { Extras::Remove } else { Extras::Keep };
-    if !args.dry_run && !is_unattended() {
+    if !is_unattended() {
         // An earlier file must not take effect after this one.
-        job::await_planned(|name| args.prune || wanted.volumes.contains_key(name))?;
+        for earlier in job::planned(|name| args.prune || wanted.volumes.contains_key(name))? {
+            if args.dry_run {
+                notice(&format!(
+                    "job {} ('{}') is not finished, so this plan may change",
+                    earlier.id, earlier.command
+                ));
+            } else {
+                job::await_end(earlier)?;
+            }
+        }
     }
     let observed = args.observe(&wanted)?;
     let planned = plan(&wanted, &observed, extras)?;

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use palisade_api::call;
+use palisade_api::types::Group;
 use palisade_record::job::{State, Status};
 
 use crate::journal::notice;
@@ -90,35 +91,47 @@ fn execute(command: &Command) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the unfinished jobs that plan to change a chosen volume have ended, whatever their result.
-pub fn await_planned(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
-    if !manager::is_set_up() {
-        return Ok(());
-    }
-    for job in super::history::read(&call::jobs())? {
-        if !job.state.is_final() && job.planned.iter().any(|name| is_chosen(name)) {
-            notice(&format!("waiting for '{}'; 'palisade job cancel {}' stops it", job.command, job.id));
-            follow(job)?;
-        }
-    }
-    Ok(())
+/// Returns the unfinished jobs that plan to change a chosen volume.
+pub fn planned(is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Status>> {
+    let mut jobs = if manager::is_set_up() { super::history::read(&call::jobs())? } else { Vec::new() };
+    jobs.retain(|job| !job.state.is_final() && job.planned.iter().any(|name| is_chosen(name)));
+    Ok(jobs)
+}
+
+/// Waits until another command's job has ended, whatever its result. Fails if its node is down.
+pub fn await_end(job: Status) -> Result<()> {
+    let Status { id, command, node, .. } = &job;
+    ensure!(
+        !is_down(&manager::send(&call::known_group())?, node),
+        "'{command}' is unfinished on {node}, which is not responding; bring that node back, or run 'palisade job cancel {id}'"
+    );
+    notice(&format!("waiting for '{command}'; 'palisade job cancel {id}' stops it"));
+    follow(job).map(drop)
 }
 
 /// Prints a job's output until it ends.
 fn follow(mut job: Status) -> Result<Status> {
-    let mut shown = Vec::new();
+    let (mut shown, mut was_down) = (Vec::new(), false);
     loop {
         job.output.iter().filter(|line| !shown.contains(*line)).for_each(|line| notice(line));
         if job.state.is_final() {
             return Ok(job);
         }
+        let group = manager::send(&call::known_group())?;
         ensure!(
-            manager::send(&call::known_group())?.writable,
+            group.writable,
             "cannot follow job {} without a majority; see 'palisade manager status'",
             job.id
         );
+        if !std::mem::replace(&mut was_down, is_down(&group, &job.node)) && was_down {
+            notice(&format!("waiting: the job is on {}, which is not responding", job.node));
+        }
         (shown, job) = (job.output, manager::send(&call::wait_for_job(&job.id))?);
     }
+}
+
+fn is_down(group: &Group, node: &str) -> bool {
+    group.members.iter().any(|member| member.name == node && member.error.is_some())
 }
 
 fn state(job: &Status) -> String {
