@@ -335,9 +335,9 @@ sub free_image {
         _delete_snapshot($storeid, $name, _label(s/\Apve-//r)) for sort keys %labels;
     }
 
-    # The nodes are for what an interrupted command has left, and this node does not know.
+    # The nodes are for what an interrupted command has left, and this node does not know. A disk may have moved to others.
     my $nodes = join ',', _nodes($scfg, 'palisade-replicas', 'palisade-tiebreaker');
-    _palisade('delete', [$name, '--yes', "--on=$nodes"]);
+    _palisade('delete', [$name, '--yes', $row ? () : "--on=$nodes"]);
     return;
 }
 

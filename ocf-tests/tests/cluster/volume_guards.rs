@@ -573,6 +573,12 @@ fn the_remains_of_a_move_do_no_harm() {
     site.volume(&format!("create web {THREE}"));
     site.refused("volume create minor-100 --size 8M --on alice,bob", "as a minor number");
     assert!(site.volume("delete typo --yes --on alice,bob").contains("nothing was removed"));
+    // From a node with the volume and from one without, --on deletes neither more nor less than it names.
+    for node in ["alice", "dave"] {
+        let said = site.run(node, "! palisade volume delete web --yes --on bob 2>&1");
+        assert!(said.contains("is also on alice, charlie; nothing was removed"), "{node}: {said}");
+        site.run("bob", "palisade drbdadm status web");
+    }
 
     site.run("bob", "palisade drbdadm disconnect web:alice");
     for command in ["grow web 12M", "move web bob dave"] {

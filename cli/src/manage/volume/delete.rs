@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_api::call;
+use palisade_conf::hostnames_equal;
 use palisade_record::operation::Outcome;
 
 use super::{check_no_service, check_unused, degraded, stale_disk};
@@ -40,7 +41,7 @@ pub struct Args {
     #[arg(long)]
     pub yes: bool,
     /// Nodes to delete from if the volume is not configured on this node, as after an interrupted 'create'. On a node
-    /// that was replaced or restored, its own name deletes only its old copy
+    /// that was replaced or restored, its own name deletes only its old copy. Otherwise all nodes of the volume must be named
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     pub on: Vec<String>,
     /// Refuse unless the volume has this ID, as the API lists it, and its pools are mounted
@@ -116,6 +117,7 @@ pub fn run(args: &Args) -> Result<()> {
         }
     };
     let Target { noted, layout, mut names } = known;
+    let known_names = names.clone();
     let restored = chosen_leftovers(&nodes, args)?;
     let mut is_leftover = !restored.is_empty();
     if is_leftover {
@@ -179,6 +181,9 @@ pub fn run(args: &Args) -> Result<()> {
     let layout = layout.or_else(theirs);
     if let Some(layout) = &layout {
         view::check_same_volume(layout, &facts)?;
+        if !is_leftover && noted.is_none() {
+            check_all_named(args, layout, &known_names)?;
+        }
     }
     if let Some((id, layout)) = args.id.as_ref().zip(layout.as_ref()) {
         ensure!(catalog::find(layout)?.id == *id, "'{name}' does not have the ID {id}; nothing was removed");
@@ -233,6 +238,40 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: no such volume on {names}; nothing was removed");
     } else {
         println!("{name}: removed from {names}");
+    }
+    Ok(())
+}
+
+/// Fails if `--on` names only some nodes of a volume that is intact. The command would then delete more than was named, or
+/// leave a volume that counts on the deleted copies. `targets` are the nodes that it deletes from.
+fn check_all_named(
+    Args { name, on, id, .. }: &Args,
+    layout: &Layout,
+    targets: &BTreeSet<String>,
+) -> Result<()> {
+    let is_named = |host: &str| on.is_empty() || on.iter().any(|node| hostnames_equal(node, host));
+    let (mut found, others): (BTreeSet<String>, BTreeSet<String>) =
+        layout.hosts().into_iter().filter(|host| !is_named(host)).partition(|host| targets.contains(host));
+    // An ID names the whole volume.
+    found.retain(|_| id.is_none());
+    let (nodes, mut reasons) = Nodes::unlocked(&others, CONNECT_TIMEOUT);
+    let counts_on_targets = |facts: &Facts| {
+        let theirs = facts.volume.iter().flatten().next();
+        theirs.is_some_and(|theirs| {
+            theirs.is_same(layout) && targets.iter().any(|node| theirs.member(node).is_some())
+        })
+    };
+    let answers = nodes.survey::<Facts>(&Task::Inspect { name: name.clone(), disk: None }, &mut reasons);
+    found.extend(answers.into_iter().filter(|(_, facts)| counts_on_targets(facts)).map(|(node, _)| node));
+    if !found.is_empty() {
+        bail!(
+            "'{name}' is also on {}; nothing was removed. To delete the volume, use --on {}; to remove one node from it, run 'palisade volume remove-replica {name} NODE'",
+            listed(&found),
+            Vec::from_iter(layout.hosts()).join(",")
+        );
+    }
+    if !reasons.is_empty() {
+        reasons.and(anyhow!("'{name}' may remain on the nodes that have not answered")).warn();
     }
     Ok(())
 }
