@@ -74,11 +74,15 @@ fn status_follows_a_volume_from_redundant_to_lost() {
 fn a_node_that_a_new_volume_waits_for_is_missed() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);
+    // This file delays charlie's join after its return.
+    succeeds(&lab, "charlie", "mkdir -p /var/lib/volumes && echo mine >/var/lib/volumes/web && sync");
     lab.power_cut("charlie").unwrap();
-    let create = "palisade volume create web --size 8M --on alice,bob --tiebreaker charlie --allow-degraded";
+    let create = "palisade volume create web --size 8M --on alice,charlie --tiebreaker bob --allow-degraded";
     succeeds(&lab, "alice", create);
     let status = shell(&lab, "alice", "palisade status");
     assert!(status.code == Some(1) && status.out.contains("2 of 3 nodes up"), "{}", status.out);
+    power_on(&lab, "charlie");
+    fails(&lab, "bob", "palisade volume move web alice charlie", &["charlie is already being added"]);
 }
 
 #[test]

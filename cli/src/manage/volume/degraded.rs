@@ -18,6 +18,7 @@ use crate::node::degraded::{Join, joins};
 use crate::node::message::{Facts, Task};
 use crate::node::pending as stored;
 use crate::remote::nodes::{Absent, Nodes};
+use crate::remote::pending::joins_of;
 use crate::remote::view::{View, lock_holder};
 use crate::remote::{operation, pending};
 
@@ -53,12 +54,6 @@ pub fn postpone(nodes: &Nodes, joins: Vec<Join>) -> Result<()> {
         let (summary, target) = (join.summary(), [join.newcomer.host.clone()].into());
         pending::store(nodes, &summary, Action::Join(join), target).map(drop)
     })
-}
-
-/// The joins of the volume that these nodes have under a name.
-fn joins_of(nodes: &Nodes, volume: &str) -> Vec<(Pending, Join)> {
-    let is_own = |change: &Pending| change.participants.difference(&change.nodes).any(|node| nodes.has(node));
-    joins(pending::collect(nodes)).filter(|(change, join)| join.volume == volume && is_own(change)).collect()
 }
 
 /// Drops the joins of a volume that is deleted, or whose name is reused.

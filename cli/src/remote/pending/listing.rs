@@ -1,6 +1,7 @@
 //! Reads the pending changes from the nodes' copies of the record. It needs no majority, so a boot never waits for one.
 
 use crate::node::action::Pending;
+use crate::node::degraded::{Join, joins};
 use crate::node::listing::{Listing, combine};
 use crate::node::message::Task;
 use crate::node::pending::Task as Step;
@@ -21,4 +22,10 @@ pub fn listings(nodes: &Nodes) -> Vec<(String, Listing)> {
 /// The changes that these nodes know, oldest first.
 pub fn collect(nodes: &Nodes) -> Vec<Pending> {
     combine(&listings(nodes))
+}
+
+/// The joins of the volume that these nodes have under a name.
+pub fn joins_of(nodes: &Nodes, volume: &str) -> Vec<(Pending, Join)> {
+    let is_own = |change: &Pending| change.participants.difference(&change.nodes).any(|node| nodes.has(node));
+    joins(collect(nodes)).filter(|(change, join)| join.volume == volume && is_own(change)).collect()
 }

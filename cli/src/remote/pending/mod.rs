@@ -23,7 +23,7 @@ use crate::node::action::{Action, Pending};
 use crate::node::message::Task;
 use crate::node::pending::Task as Step;
 pub use delivery::{apply, deliver};
-pub use listing::{collect, listings};
+pub use listing::{collect, joins_of, listings};
 
 /// Records a change for `targets`, and applies nothing yet.
 pub fn store(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<String>) -> Result<Pending> {

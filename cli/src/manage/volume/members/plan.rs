@@ -109,6 +109,18 @@ impl Plan {
                 });
             }
         }
+        // The volume would end with one node fewer than it was created with.
+        if let Some((Newcomer { host, .. }, leaver)) = request.newcomer.as_ref().zip(request.leaver.as_ref())
+            && host != leaver
+            && remote::pending::joins_of(&view.nodes, view.name())
+                .iter()
+                .any(|(_, join)| join.newcomer.host == *host)
+        {
+            bail!(
+                "{host} is already being added to '{}', so it cannot replace {leaver}; see 'palisade status'",
+                view.name()
+            );
+        }
         let join = match &request.newcomer {
             Some(newcomer) => Some(Join::new(&mut view, request, newcomer)?),
             None => view.check_finished().and_then(|()| view.check_agreed()).map(|()| None)?,
