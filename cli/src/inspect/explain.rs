@@ -25,6 +25,7 @@ use crate::inspect::status::forecast::Risk;
 use crate::inspect::status::service::Row;
 use crate::node::leftover;
 use crate::node::service::in_cluster::Service;
+use crate::remote::catalog;
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -275,6 +276,7 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
         space::of_volumes(&states),
         schedules::of_snapshots(),
         schedules::of_backups(&states),
+        host::policies::problems(&catalog::known(), views),
     ];
     for problem in found.into_iter().flatten() {
         if let Some(one) = explained.iter_mut().find(|one| problem.is_about(&one.name)) {

@@ -8,7 +8,7 @@ use palisade_record::deletion::Deletion;
 
 use super::{manager, tasks};
 use crate::config::edit;
-use crate::config::layout::{IDENTITY_MARK, identity_of};
+use crate::config::layout::{identity_of, marked_identity};
 use crate::storage;
 
 /// The identity of this node's copy of a volume.
@@ -22,7 +22,7 @@ pub fn identity(name: &str) -> Option<String> {
 }
 
 fn identity_in(name: &str, text: &str) -> Option<String> {
-    let marked = text.lines().find_map(|line| line.strip_prefix(IDENTITY_MARK)?.split_whitespace().next());
+    let marked = marked_identity(text);
     // Release 0.2 wrote no such line, but also a random secret.
     let secret = edit::value(name, text, "shared-secret").filter(|_| edit::is_generated(text));
     let found = marked.map(str::to_owned).or_else(|| Some(identity_of(secret?.trim_matches('"'))));
@@ -58,8 +58,8 @@ pub fn remedy(name: &str, node: &str) -> String {
 mod tests {
     use super::*;
     use crate::config::edit::Edit;
-    use crate::config::layout::Layout;
     use crate::config::layout::tests::layout;
+    use crate::config::layout::{IDENTITY_MARK, Layout};
 
     fn with_secret(text: &str) -> String {
         edit::apply("web", text, &[Edit::set("net", "shared-secret", "\"site\"")]).unwrap()

@@ -9,8 +9,9 @@ use palisade_plan::placement::Domains;
 use palisade_record::operation::{Operation, Outcome};
 use palisade_record::volume::{Edit, Update, Volume};
 
-use crate::config::layout::Layout;
-use crate::node::manager;
+use crate::config::layout::{Layout, identity_of, marked_identity};
+use crate::config::{edit, is_local};
+use crate::node::{inventory, manager};
 
 /// The volumes in this node's copy. It is empty while the manager is down, so use it only for hints.
 pub fn known() -> Vec<Volume> {
@@ -31,14 +32,40 @@ pub fn current() -> Result<Vec<Volume>> {
 
 /// The entry of a volume. It is empty if there is none.
 pub fn find(layout: &Layout) -> Result<Volume> {
-    let is_it = |volume: &Volume| volume.name == layout.name && !volume.nodes.is_disjoint(&layout.hosts());
+    let identity = identity(layout);
+    let is_it = |volume: &Volume| {
+        volume.name == layout.name
+            && !volume.nodes.is_disjoint(&layout.hosts())
+            && !volume.contradicts(identity.as_deref())
+    };
     Ok(current()?.into_iter().find(is_it).unwrap_or_default())
+}
+
+/// Whether this node has a newer volume under the name of an entry.
+pub fn is_stale(volume: &Volume) -> bool {
+    volume.contradicts(local_identity(&volume.name).as_deref())
+}
+
+/// It is known for a volume that is being created, and for one that this node has.
+fn identity(layout: &Layout) -> Option<String> {
+    if layout.secret.is_empty() {
+        layout.hosts().iter().any(|host| is_local(host)).then(|| local_identity(&layout.name))?
+    } else {
+        Some(identity_of(&layout.secret))
+    }
+}
+
+fn local_identity(name: &str) -> Option<String> {
+    let text =
+        std::fs::read_to_string(inventory::file_of(name)).ok().filter(|text| edit::is_first(name, text))?;
+    marked_identity(&text).map(str::to_owned)
 }
 
 /// A new entry for a volume.
 pub fn entry(layout: &Layout) -> Volume {
     let port = layout.members.first().map_or(0, |member| member.port);
     Volume {
+        identity: identity(layout),
         name: layout.name.clone(),
         minor: layout.minor,
         port,

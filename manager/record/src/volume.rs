@@ -16,6 +16,9 @@ use crate::{Draft, Kind, Record, Refusal};
 pub struct Volume {
     /// Never reused, and kept by a rename.
     pub id: String,
+    /// The line `# Identity:` of its resource file, if it has one.
+    #[serde(default)]
+    pub identity: Option<String>,
     /// Also the name of its resource.
     pub name: String,
     /// Of `/dev/drbdN`.
@@ -69,6 +72,12 @@ pub struct Policy {
 }
 
 impl Volume {
+    /// Whether a resource file with this identity belongs to another volume of its name, as after a restore of the record.
+    #[must_use]
+    pub fn contradicts(&self, identity: Option<&str>) -> bool {
+        self.identity.as_deref().zip(identity).is_some_and(|(own, other)| own != other)
+    }
+
     /// Decides the fields that two epochs have both changed. Those that follow the resource file are corrected from it.
     pub(crate) fn resolve(mut self, other: &Self, contested: &BTreeSet<&str>) -> Self {
         self.policy_conflict |= contested.contains("policy");
@@ -164,6 +173,9 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
     // Two epochs may each have adopted it.
     found.retain(|volume| !volume.nodes.is_disjoint(among));
     found.iter().for_each(|volume| draft.delete::<Volume>(&volume.id()));
+    if let Edit::Adopt(file) = edit {
+        found.retain(|volume| !volume.contradicts(file.identity.as_deref()));
+    }
     let new = match (edit.clone(), found.into_iter().max_by_key(|volume| volume.policy.is_some())) {
         (Edit::Create(new), _) | (Edit::Adopt(new), None) => Volume { id: draft.new_id(), ..new },
         (Edit::Destroy { identities, change }, old) => {
@@ -175,8 +187,9 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
             return Ok(());
         }
         (Edit::Delete, _) | (_, None) => return Ok(()),
-        (Edit::Adopt(Volume { minor, port, nodes, .. }), Some(old)) => {
-            Volume { minor, port, clients: &old.clients & &nodes, nodes, ..old }
+        (Edit::Adopt(Volume { identity, minor, port, nodes, .. }), Some(old)) => {
+            let (identity, clients) = (identity.or(old.identity), &old.clients & &nodes);
+            Volume { identity, minor, port, clients, nodes, ..old }
         }
         (Edit::Nodes(nodes), Some(old)) => Volume { clients: &old.clients & &nodes, nodes, ..old },
         (Edit::Client(node, true), Some(old)) => Volume { clients: &old.clients | &[node].into(), ..old },

@@ -161,6 +161,36 @@ fn a_restored_node_does_not_bring_a_deleted_volume_back() {
 }
 
 #[test]
+fn a_restored_record_does_not_take_a_newer_volume_for_its_namesake() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(2);
+    let stopped = |line: &str| {
+        for line in ["systemctl stop palisade-manager", line, "systemctl start palisade-manager"] {
+            succeeds(&lab, "alice", line);
+            succeeds(&lab, "bob", line);
+        }
+    };
+    let create = "palisade volume create web --size 16M --on alice,bob";
+    let entries = || {
+        let text = succeeds(
+            &lab,
+            "alice",
+            "curl -s --unix-socket /run/palisade/manager/api.sock http://localhost/v1/volumes",
+        );
+        serde_json::from_str::<serde_json::Value>(&text).unwrap()
+    };
+    succeeds(&lab, "alice", &format!("{create} --tags old"));
+    let id = entries()[0]["id"].clone();
+    stopped("tar cPf /root/old.tar /var/lib/palisade/manager");
+    succeeds(&lab, "alice", &format!("palisade volume delete web --yes && {create}"));
+    stopped("tar xPf /root/old.tar");
+    fails(&lab, "alice", &format!("palisade volume delete web --yes --id {id}"), &["does not have the ID"]);
+    succeeds(&lab, "bob", "palisade volume grow web 20M");
+    let now = entries();
+    assert!(now[0]["id"] != id && now[0]["tags"] == serde_json::json!([]) && now[1].is_null(), "{now}");
+}
+
+#[test]
 fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(2);

@@ -21,7 +21,7 @@ fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
     let domains = std::cell::LazyCell::new(|| {
         manager::peek(&call::known_group()).map(|group| catalog::domains(&group.members)).unwrap_or_default()
     });
-    let of = |Volume { name, policy, nodes, .. }: &Volume| {
+    let of = |volume @ Volume { name, policy, nodes, .. }: &Volume| {
         let (wanted, own) = (policy.as_ref()?.replicas, nodes.iter().find(|node| is_local(node))?);
         // A second site does not count, and cannot judge.
         let view = views.get(name).filter(|view| !view.peers.iter().all(PeerView::is_asynchronous))?;
@@ -35,7 +35,7 @@ fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
         let found = domains.count(&replicas);
         let text =
             format!("Its policy asks for replicas in {wanted} failure domains, but they are in {found}.");
-        (found < wanted).then(|| {
+        (found < wanted && !catalog::is_stale(volume)).then(|| {
             problem(
                 Level::Weak,
                 name,
