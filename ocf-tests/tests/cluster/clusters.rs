@@ -32,6 +32,7 @@ fn a_killed_create_is_finished_unless_the_cluster_is_destroyed() {
     succeeds(&lab, "alice", "test ! -e /etc/corosync/authkey");
 
     kill_at(&lab, "alice", CREATE, "starting Corosync");
+    fails(&lab, "bob", &format!("{CREATE} --name other"), &["exists with another --name"]);
     succeeds(&lab, "bob", &wait());
     online(&lab, "charlie", "alice bob charlie");
     succeeds(&lab, "bob", "cibadmin -Q | grep fence_palisade");

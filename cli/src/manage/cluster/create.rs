@@ -75,24 +75,24 @@ pub fn run(args: &Args) -> Result<()> {
     let method = check_arguments(args, &members)?;
     let (nodes, mut reasons) = Nodes::reach(&members, &Holder::new("cluster create"));
     let servers = join::inspect(&nodes, &mut reasons);
-    // Before the check of the fence agent, which then needs no ssh between the other nodes.
+    let existing = servers.iter().find(|server| server.conf.is_some());
+    let method = reasons.ok(choose_fencing(method, &servers)).flatten();
+    let conf = match existing {
+        Some(_) => reasons.ok(adopted(args, &members, &servers)),
+        // A node learns its address from the others. Those that are unreachable have been reported.
+        None if servers.len() < 2 => None,
+        None => reasons.ok(join::addresses(&servers, &args.network).and_then(|nodes| {
+            Conf::new(args.name.as_deref().unwrap_or(NAME), args.token.unwrap_or(TOKEN_MS), &nodes)
+        })),
+    };
+    // The claim supersedes an interrupted job, so it follows the checks. That of the fence agent needs no ssh after it.
     if reasons.is_empty() && !dry_run::is_enabled() {
         nodes.claim(None, &Parties::of_cluster(&nodes))?;
     }
-    let existing = servers.iter().find(|server| server.conf.is_some());
-    let method = reasons.ok(choose_fencing(method, &servers)).flatten();
     if let Some(method) = &method {
         reasons.ok(method.check(&nodes, &members, &members));
     }
-    let conf = match existing {
-        Some(_) => adopted(args, &members, &servers),
-        // A node learns its address from the others. Those that are unreachable have been reported.
-        None if servers.len() < 2 => bail!(reasons),
-        None => join::addresses(&servers, &args.network).and_then(|nodes| {
-            Conf::new(args.name.as_deref().unwrap_or(NAME), args.token.unwrap_or(TOKEN_MS), &nodes)
-        }),
-    };
-    let Some(conf) = reasons.ok(conf) else { bail!(reasons) };
+    let Some(conf) = conf else { bail!(reasons) };
     reasons.ok(join::check_ports(&nodes, &servers, &conf));
     reasons.check()?;
 
