@@ -1,6 +1,7 @@
 //! Observes this node's jobs, commits what [`palisade_plan::jobs`] decides, and starts their processes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirEntry;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use palisade_api::journal;
+use palisade_os::file;
 use palisade_plan::jobs::{self, Observed};
 use palisade_record::job::{self, Attempt, Job, Resume, Ticket};
 use tokio::process::Child;
@@ -82,6 +84,9 @@ impl Runner {
             self.output_time = now;
         }
         self.observed.node.clone_from(&manager.name);
+        self.observed.time = palisade_os::clock::unix_seconds();
+        let ids = unfinished.iter().map(|job| job.status.id.clone());
+        self.observed.ended = ids.filter(|id| file::exists(&journal::ended_directory().join(id))).collect();
         self.observed.update(now, unfinished, |ticket| {
             let recorded = unfinished.iter().find(|job| !has_output && job.status.id == ticket.job);
             match journal::read(&journal::path(&manager.directory, ticket)) {
@@ -127,12 +132,31 @@ fn remove_journals(manager: &Manager, current: &BTreeSet<Ticket>) {
             continue;
         };
         let job = manager.record.borrow().get::<Job>(&ticket.job);
-        let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
-        if job.map_or_else(
-            || manager.store().is_ok() && age() > Some(JOURNAL_GRACE),
-            |job| job.status.state.is_final(),
-        ) {
+        let has_ended = job.as_ref().is_some_and(|job| job.status.state.is_final());
+        if has_ended {
+            manager.report(
+                "ended-jobs",
+                note_end(&ticket.job).map_err(|why| format!("cannot note the end of a job: {why}")),
+            );
+        }
+        if has_ended || job.is_none() && manager.store().is_ok() && age(&file) > Some(JOURNAL_GRACE) {
             let _ = std::fs::remove_file(file.path());
         }
     }
+}
+
+/// Keeps a restored record from running the job again, for as long as it is recent enough to be resumed.
+fn note_end(id: &str) -> io::Result<()> {
+    let directory = journal::ended_directory();
+    file::create_dirs(&directory)?;
+    for old in std::fs::read_dir(&directory)?.flatten() {
+        if age(&old) > Some(Duration::from_secs(jobs::GIVE_UP_SECONDS)) {
+            std::fs::remove_file(old.path())?;
+        }
+    }
+    std::fs::write(directory.join(id), "")
+}
+
+fn age(file: &DirEntry) -> Option<Duration> {
+    file.metadata().ok()?.modified().ok()?.elapsed().ok()
 }

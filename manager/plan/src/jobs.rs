@@ -1,6 +1,6 @@
 //! Decides which jobs a node starts, resumes, takes over or ends. Every node does so, in a transaction, so none leads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use palisade_conf::hostnames_equal;
 use palisade_record::job::{self, Attempt, Job, Resume, Scope, State, Ticket};
@@ -13,8 +13,11 @@ pub const RUNNING_MAX: usize = 4;
 const RETRY_SECONDS: [u64; 5] = [2, 10, 30, 120, 300];
 /// When a node has been silent for this long, another one takes its jobs over.
 const TAKEOVER_SECONDS: u64 = 45;
-/// A job that no other node can run waits this long for its own.
-const GIVE_UP_SECONDS: u64 = 900;
+/// A job that no other node can run waits this long for its own. No job is resumed later, because a record from a backup
+/// has jobs that have long ended.
+pub const GIVE_UP_SECONDS: u64 = 900;
+/// How often a node notes that it still has a job.
+const ATTEND_SECONDS: u64 = 60;
 
 /// What one node sees.
 #[derive(Debug, Default)]
@@ -23,6 +26,10 @@ pub struct Observed {
     pub node: String,
     /// Seconds on a clock that never jumps.
     pub now: u64,
+    /// Seconds since 1970. It only ever stops a job.
+    pub time: u64,
+    /// The unfinished jobs that this node has seen end. The record was restored then.
+    pub ended: BTreeSet<String>,
     /// The attempts that the record had on this node when it looked, each with its last lines.
     pub attempts: BTreeMap<Ticket, (Attempt, Vec<String>)>,
     /// When it first saw each job queued.
@@ -70,6 +77,9 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
         if job.status.state == State::Queued {
             job.status.state = state_after(&job, Attempt::Interrupted);
         }
+        if job.status.node == observed.node {
+            attend(&mut job, observed);
+        }
         if is_due(&job, observed) && (job.scope == Scope::Service || running + started.len() < RUNNING_MAX) {
             (job.status.state, job.status.attempt) = (State::Running, job.status.attempt + 1);
             started.push(job.clone());
@@ -81,6 +91,19 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
         }
     }
     started
+}
+
+/// Fails a queued job that may come from a backup, and could undo what was done since.
+fn attend(job: &mut Job, observed: &Observed) {
+    let age = observed.time.saturating_sub(job.attended);
+    let is_stale = job.attended > 0 && age > GIVE_UP_SECONDS || observed.ended.contains(&job.status.id);
+    if is_stale && job.status.state == State::Queued {
+        job.status.state = State::Failed;
+        let why = "not resumed: it was interrupted too long ago, or the record was restored; repeat the command if it is still wanted";
+        job.status.output.push(why.to_owned());
+    } else if age >= ATTEND_SECONDS {
+        job.attended = observed.time;
+    }
 }
 
 fn state_after(job: &Job, attempt: Attempt) -> State {
@@ -145,4 +168,41 @@ fn end(draft: &mut Draft<'_>, job: Job) {
         }
     }
     job::append(draft, &Job { input: None, ..job });
+}
+
+#[cfg(test)]
+mod tests {
+    use palisade_record::job::Status;
+    use palisade_record::record::Version;
+
+    use super::*;
+
+    #[test]
+    fn a_job_from_a_backup_is_not_resumed() {
+        const BEGIN: u64 = 1_000_000;
+        for (running, down, has_ended, expected) in [
+            (0, 800, false, State::Queued),
+            (5000, 800, false, State::Queued),
+            (0, 1000, false, State::Failed),
+            (0, 1, true, State::Failed),
+        ] {
+            let status =
+                Status { node: "a".to_owned(), state: State::Running, attempt: 1, ..Status::default() };
+            let (mut record, job) = (Record::default(), Job { status, ..Job::default() });
+            record.update(Version { writer: 1, counter: 1 }, |draft| job::append(draft, &job));
+            let passes =
+                [(0, Attempt::Running), (running, Attempt::Running), (running + down, Attempt::Interrupted)];
+            for ((seconds, attempt), counter) in passes.into_iter().zip(2..) {
+                let observed = Observed {
+                    node: "a".to_owned(),
+                    time: BEGIN + seconds,
+                    ended: has_ended.then(String::new).into_iter().collect(),
+                    attempts: [(job.ticket(), (attempt, Vec::new()))].into(),
+                    ..Observed::default()
+                };
+                record.update(Version { writer: 1, counter }, |draft| reconcile(draft, &observed));
+            }
+            assert_eq!(job::all(&record)[0].status.state, expected, "{running} {down} {has_ended}");
+        }
+    }
 }

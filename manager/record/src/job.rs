@@ -115,6 +115,9 @@ pub struct Job {
     pub is_overtaken: bool,
     /// Orders the unfinished jobs by their creation, and the others by their end.
     pub number: u64,
+    /// When its node last attended to it, in seconds since 1970. Zero until it has.
+    #[serde(default)]
+    pub attended: u64,
 }
 
 /// Names one attempt.

@@ -161,7 +161,7 @@ fn a_restored_node_does_not_bring_a_deleted_volume_back() {
 }
 
 #[test]
-fn a_restored_record_does_not_take_a_newer_volume_for_its_namesake() {
+fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(2);
     let stopped = |line: &str| {
@@ -171,19 +171,27 @@ fn a_restored_record_does_not_take_a_newer_volume_for_its_namesake() {
         }
     };
     let create = "palisade volume create web --size 16M --on alice,bob";
+    let api = "curl -s --unix-socket /run/palisade/manager/api.sock http://localhost/v1";
     let entries = || {
-        let text = succeeds(
-            &lab,
-            "alice",
-            "curl -s --unix-socket /run/palisade/manager/api.sock http://localhost/v1/volumes",
-        );
+        let text = succeeds(&lab, "alice", &format!("{api}/volumes"));
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
     succeeds(&lab, "alice", &format!("{create} --tags old"));
     let id = entries()[0]["id"].clone();
-    stopped("tar cPf /root/old.tar /var/lib/palisade/manager");
-    succeeds(&lab, "alice", &format!("palisade volume delete web --yes && {create}"));
+    // The backups are taken while the job is unfinished.
+    hold_drbdadm(&lab, "bob");
+    let job =
+        succeeds(&lab, "alice", &format!(r#"{api}/jobs -d '{{"action": "delete-volume", "name": "web"}}'"#));
+    let job = serde_json::from_str::<serde_json::Value>(&job).unwrap()["id"].clone();
+    shows(&lab, "alice", "palisade job list", "running");
+    let backup = "kill -STOP $m; tar cPf /root/old.tar /var/lib/palisade/manager; kill -CONT $m";
+    for node in ["alice", "bob"] {
+        succeeds(&lab, node, &format!("m=$(systemctl show -P MainPID palisade-manager); {backup}"));
+    }
+    succeeds(&lab, "bob", "systemctl stop hold");
+    succeeds(&lab, "alice", &format!("palisade job wait {job} && {create}"));
     stopped("tar xPf /root/old.tar");
+    shows(&lab, "alice", &format!("palisade job show {job}"), "not resumed");
     fails(&lab, "alice", &format!("palisade volume delete web --yes --id {id}"), &["does not have the ID"]);
     succeeds(&lab, "bob", "palisade volume grow web 20M");
     let now = entries();
