@@ -16,9 +16,6 @@ use crate::manager::{Manager, NO_LEADER};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_WITHOUT_LEADER: Duration = Duration::from_secs(1);
-/// A leader asks every member in each round, so it waits one more [`INTERVAL`] for so many of them, up to a limit.
-const MEMBERS_PER_INTERVAL: usize = 8;
-const INTERVALS_MAX: u32 = 3;
 /// A follower may be the only node that another epoch still accepts, so it asks all members once in so many rounds.
 const FULL_SURVEY_EVERY: u32 = 10;
 /// Several elections fit into this time.
@@ -53,9 +50,6 @@ pub async fn maintain(manager: Arc<Manager>) {
         let result = step(&manager, &mut last).await;
         let own = manager.standing();
         let is_calm = own.leader.is_some() || result.is_err();
-        let asked = if own.is_leader() { manager.other_members().len() } else { 1 };
-        let intervals =
-            u32::try_from(asked.div_ceil(MEMBERS_PER_INTERVAL)).unwrap_or(u32::MAX).clamp(1, INTERVALS_MAX);
         manager.report("group", result.map_err(|why| format!("cannot rejoin the group: {why}")));
         last.settled = own.seen;
         if own.leader.is_some() {
@@ -72,7 +66,7 @@ pub async fn maintain(manager: Arc<Manager>) {
             NO_LEADER,
             if last.explained.elapsed() > STRANDED_AFTER { Err(unreached) } else { Ok(()) },
         );
-        tokio::time::sleep(if is_calm { INTERVAL * intervals } else { INTERVAL_WITHOUT_LEADER }).await;
+        tokio::time::sleep(if is_calm { INTERVAL } else { INTERVAL_WITHOUT_LEADER }).await;
     }
 }
 
