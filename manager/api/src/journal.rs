@@ -54,7 +54,7 @@ impl Journal {
     }
 }
 
-/// Returns the directory with an empty file for each job that has recently ended here. No backup of the manager contains it.
+/// Returns the directory with an empty file for each job that this node has recently seen end. No backup of the manager contains it.
 #[must_use]
 pub fn ended_directory() -> PathBuf {
     palisade_control::runtime_dir().join("manager/ended-jobs")

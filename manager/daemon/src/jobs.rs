@@ -34,6 +34,8 @@ pub struct Runner {
     /// Since when this node has had a leader. Before that, the silence of others may have been its own.
     led: Option<Instant>,
     output_time: u64,
+    /// The IDs of the jobs that were unfinished.
+    unfinished: BTreeSet<String>,
 }
 
 pub async fn maintain(manager: Arc<Manager>) {
@@ -74,6 +76,19 @@ pub async fn reconcile(manager: &Manager) -> bool {
 }
 
 impl Runner {
+    /// Every member notes which jobs end, because any of them could take one over from a restored record.
+    fn follow_ends(&mut self, manager: &Manager, unfinished: &[Job]) {
+        let ids = unfinished.iter().map(|job| job.status.id.clone()).collect();
+        for id in std::mem::replace(&mut self.unfinished, ids).difference(&self.unfinished) {
+            if manager.record.borrow().get::<Job>(id).is_some_and(|job| job.status.state.is_final()) {
+                let noted = note_end(id).map_err(|why| format!("cannot note the end of job {id}: {why}"));
+                manager.report("ended-jobs", noted);
+            }
+        }
+        let has_ended = |id: &&String| file::exists(&journal::ended_directory().join(id));
+        self.observed.ended = self.unfinished.iter().filter(has_ended).cloned().collect();
+    }
+
     fn observe(&mut self, manager: &Manager, unfinished: &[Job]) {
         let has_leader = manager.store().is_ok_and(|store| store.view().leader.is_some());
         self.led = has_leader.then(|| self.led.unwrap_or_else(Instant::now));
@@ -85,8 +100,7 @@ impl Runner {
         }
         self.observed.node.clone_from(&manager.name);
         self.observed.time = palisade_os::clock::unix_seconds();
-        let ids = unfinished.iter().map(|job| job.status.id.clone());
-        self.observed.ended = ids.filter(|id| file::exists(&journal::ended_directory().join(id))).collect();
+        self.follow_ends(manager, unfinished);
         self.observed.update(now, unfinished, |ticket| {
             let recorded = unfinished.iter().find(|job| !has_output && job.status.id == ticket.job);
             match journal::read(&journal::path(&manager.directory, ticket)) {
@@ -132,14 +146,10 @@ fn remove_journals(manager: &Manager, current: &BTreeSet<Ticket>) {
             continue;
         };
         let job = manager.record.borrow().get::<Job>(&ticket.job);
-        let has_ended = job.as_ref().is_some_and(|job| job.status.state.is_final());
-        if has_ended {
-            manager.report(
-                "ended-jobs",
-                note_end(&ticket.job).map_err(|why| format!("cannot note the end of a job: {why}")),
-            );
-        }
-        if has_ended || job.is_none() && manager.store().is_ok() && age(&file) > Some(JOURNAL_GRACE) {
+        if job.map_or_else(
+            || manager.store().is_ok() && age(&file) > Some(JOURNAL_GRACE),
+            |job| job.status.state.is_final(),
+        ) {
             let _ = std::fs::remove_file(file.path());
         }
     }
