@@ -29,11 +29,6 @@ pub const CONTAINER_MARK: &str =
 /// How the line begins that tells a volume from all others of its name. See [`crate::node::leftover`].
 pub const IDENTITY_MARK: &str = "# Identity: ";
 
-/// The identity that a resource file states.
-pub fn marked_identity(text: &str) -> Option<&str> {
-    text.lines().find_map(|line| line.strip_prefix(IDENTITY_MARK)?.split_whitespace().next())
-}
-
 /// The identity of the volume that was created with this random secret.
 pub fn identity_of(secret: &str) -> String {
     format!("{:.32x}", Sha256::digest(secret))

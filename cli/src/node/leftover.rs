@@ -8,7 +8,7 @@ use palisade_record::deletion::Deletion;
 
 use super::{manager, tasks};
 use crate::config::edit;
-use crate::config::layout::{identity_of, marked_identity};
+use crate::config::layout::identity_of;
 use crate::storage;
 
 /// The identity of this node's copy of a volume.
@@ -22,7 +22,7 @@ pub fn identity(name: &str) -> Option<String> {
 }
 
 fn identity_in(name: &str, text: &str) -> Option<String> {
-    let marked = marked_identity(text);
+    let marked = edit::identity(name, text);
     // Release 0.2 wrote no such line, but also a random secret.
     let secret = edit::value(name, text, "shared-secret").filter(|_| edit::is_generated(text));
     let found = marked.map(str::to_owned).or_else(|| Some(identity_of(secret?.trim_matches('"'))));

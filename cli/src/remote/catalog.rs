@@ -9,7 +9,7 @@ use palisade_plan::placement::Domains;
 use palisade_record::operation::{Operation, Outcome};
 use palisade_record::volume::{Edit, Update, Volume};
 
-use crate::config::layout::{Layout, identity_of, marked_identity};
+use crate::config::layout::{Layout, identity_of};
 use crate::config::{edit, is_local};
 use crate::node::{inventory, manager};
 
@@ -56,9 +56,7 @@ fn identity(layout: &Layout) -> Option<String> {
 }
 
 fn local_identity(name: &str) -> Option<String> {
-    let text =
-        std::fs::read_to_string(inventory::file_of(name)).ok().filter(|text| edit::is_first(name, text))?;
-    marked_identity(&text).map(str::to_owned)
+    edit::identity(name, &std::fs::read_to_string(inventory::file_of(name)).ok()?).map(str::to_owned)
 }
 
 /// A new entry for a volume.

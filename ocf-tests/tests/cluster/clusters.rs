@@ -75,7 +75,9 @@ fn a_cluster_is_created_changed_and_destroyed() {
         // From a machine that is not a member.
         interrupt(&lab, "dave", &create, step);
         if step == "starting Corosync" {
-            shows(&lab, "alice", "palisade status", "run 'palisade cluster create alice bob charlie'");
+            for command in ["palisade status", "palisade doctor --no-ssh"] {
+                shows(&lab, "alice", command, "cluster is not set up completely");
+            }
         }
     }
     assert!(

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use crate::servers::{
-    Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, hold_drbdadm, interrupt, plans, power_on,
+    Load, NODES, SHORT_TIMEOUTS, add_firewall, fails, healthy, hold_drbdadm, interrupt, plans, power_on,
     remove_firewall, servers, shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn, staged};
@@ -163,11 +163,10 @@ fn a_restored_node_does_not_bring_a_deleted_volume_back() {
 #[test]
 fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
     let _turn = Turn::take().unwrap();
-    let lab = some_servers(2);
+    let lab = some_servers(3);
     let stopped = |line: &str| {
         for line in ["systemctl stop palisade-manager", line, "systemctl start palisade-manager"] {
-            succeeds(&lab, "alice", line);
-            succeeds(&lab, "bob", line);
+            NODES[..3].iter().for_each(|node| drop(succeeds(&lab, node, line)));
         }
     };
     let create = "palisade volume create web --size 16M --on alice,bob";
@@ -176,7 +175,7 @@ fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
         let text = succeeds(&lab, "alice", &format!("{api}/volumes"));
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
-    succeeds(&lab, "alice", &format!("{create} --tags old"));
+    succeeds(&lab, "alice", &format!("palisade manager add bob charlie && {create} --tags old"));
     let id = entries()[0]["id"].clone();
     // The backups are taken while the job is unfinished.
     hold_drbdadm(&lab, "bob");
@@ -185,14 +184,17 @@ fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
     let job = serde_json::from_str::<serde_json::Value>(&job).unwrap()["id"].clone();
     shows(&lab, "alice", "palisade job list", "running");
     let backup = "kill -STOP $m; tar cPf /root/old.tar /var/lib/palisade/manager; kill -CONT $m";
-    for node in ["alice", "bob"] {
+    for node in &NODES[..3] {
         succeeds(&lab, node, &format!("m=$(systemctl show -P MainPID palisade-manager); {backup}"));
     }
     succeeds(&lab, "bob", "systemctl stop hold");
     succeeds(&lab, "alice", &format!("palisade job wait {job} && {create}"));
     stopped("tar xPf /root/old.tar");
     shows(&lab, "alice", &format!("palisade job show {job}"), "not resumed");
-    fails(&lab, "alice", &format!("palisade volume delete web --yes --id {id}"), &["does not have the ID"]);
+    for node in ["alice", "charlie"] {
+        let delete = format!("palisade volume delete web --yes --on alice,bob --id {id}");
+        fails(&lab, node, &delete, &["does not have the ID"]);
+    }
     succeeds(&lab, "bob", "palisade volume grow web 20M");
     let now = entries();
     assert!(now[0]["id"] != id && now[0]["tags"] == serde_json::json!([]) && now[1].is_null(), "{now}");

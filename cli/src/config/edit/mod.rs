@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow};
 use palisade_conf::{Config, MemorySource, MetaDisk, Resource};
 use serde::{Deserialize, Serialize};
 
-use crate::config::layout::{HEADER, Layout, Member, size_value};
+use crate::config::layout::{HEADER, IDENTITY_MARK, Layout, Member, size_value};
 use nodes::with;
 pub use nodes::{has_several_paths, without};
 pub use plain::plain_options;
@@ -103,6 +103,12 @@ pub fn words(name: &str, text: &str) -> Result<Vec<String>> {
 /// Whether `palisade volume create` wrote the file.
 pub fn is_generated(text: &str) -> bool {
     text.starts_with(HEADER)
+}
+
+/// The identity that a file states for a resource.
+pub fn identity<'t>(name: &str, text: &'t str) -> Option<&'t str> {
+    let marked = text.lines().find_map(|line| line.strip_prefix(IDENTITY_MARK)?.split_whitespace().next());
+    marked.filter(|_| is_first(name, text))
 }
 
 /// Whether a resource is the first of its file. The comments at the top vouch only for that one.

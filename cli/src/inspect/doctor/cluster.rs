@@ -10,6 +10,7 @@ use super::configuration::Setup;
 use super::report::Finding;
 use crate::inspect::host;
 use crate::node::cluster as local;
+use crate::node::cluster::corosync::Conf;
 use crate::node::cluster::watchdog;
 
 /// Where agents are, if `OCF_ROOT` does not name another place.
@@ -20,6 +21,9 @@ const AGENTS: [&str; 2] = ["resource.d/palisade/drbd", "resource.d/linbit/drbd"]
 pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>) {
     findings.extend(watchdog_wait());
     findings.extend(host::pacemaker::isolation().map(|why| Finding::warning("cluster", "", why)));
+    let unfinished = host::cib().filter(|_| !Conf::member_names().is_empty());
+    let unfinished = unfinished.as_ref().and_then(host::pacemaker::unfinished_cluster);
+    findings.extend(unfinished.map(|problem| Finding::warning("cluster", "", problem.text)));
     let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
     let views: Vec<&HostView> = setup.views.iter().filter(needs_engine).collect();
     if views.is_empty() {

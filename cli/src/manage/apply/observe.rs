@@ -57,6 +57,7 @@ fn add_entries(observed: &mut Observed) -> Result<()> {
     for entry in catalog::current()? {
         if let Some(Resource::Volume(found)) = observed.get_mut(&entry.name)
             && found.volume.nodes.iter().any(|node| entry.nodes.contains(node))
+            && !catalog::is_stale(&entry)
         {
             found.volume.tiebreakers.retain(|node| !entry.clients.contains(node));
             if let Some(policy) = entry.policy {

@@ -117,7 +117,7 @@ pub fn run(args: &Args) -> Result<()> {
         }
     };
     let Target { noted, layout, mut names } = known;
-    let known_names = names.clone();
+    let targets = names.clone();
     let restored = chosen_leftovers(&nodes, args)?;
     let mut is_leftover = !restored.is_empty();
     if is_leftover {
@@ -182,11 +182,15 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(layout) = &layout {
         view::check_same_volume(layout, &facts)?;
         if !is_leftover && noted.is_none() {
-            check_all_named(args, layout, &known_names)?;
+            check_all_named(args, layout, &targets)?;
         }
     }
     if let Some((id, layout)) = args.id.as_ref().zip(layout.as_ref()) {
-        ensure!(catalog::find(layout)?.id == *id, "'{name}' does not have the ID {id}; nothing was removed");
+        // This node may lack the file that tells a newer volume from the entry.
+        let (entry, read) = (catalog::find(layout)?, Task::ReadConfig { name: name.clone() });
+        let files = nodes.survey::<(String, String)>(&read, &mut Errors::default());
+        let is_newer = files.iter().any(|(_, (_, text))| entry.contradicts(edit::identity(name, text)));
+        ensure!(entry.id == *id && !is_newer, "'{name}' does not have the ID {id}; nothing was removed");
         // A program would not see the warning about the disk that stays.
         nodes.chosen::<()>(|node| names.contains(node), &Task::CheckPool { name: name.clone() })?;
     }
@@ -213,8 +217,8 @@ pub fn run(args: &Args) -> Result<()> {
         };
         // From here on, the managers finish it.
         if let Some(deletion) = deletion {
-            let targets = names.iter().chain(absent.keys()).cloned().collect();
-            recorded = Some(pending::store(&nodes, &format!("delete {name}"), deletion, targets)?);
+            let all = names.iter().chain(absent.keys()).cloned().collect();
+            recorded = Some(pending::store(&nodes, &format!("delete {name}"), deletion, all)?);
             report_pending(absent.keys());
         }
     }
