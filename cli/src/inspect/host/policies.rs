@@ -58,7 +58,7 @@ fn policy_conflict(Volume { name, policy, policy_conflict, .. }: &Volume) -> Opt
         let option =
             policy.as_ref().map_or("--off".to_owned(), |policy| format!("--replicas {}", policy.replicas));
         let text = format!(
-            "The two sides of a partition set different policies for {name}, and one was dropped. 'palisade volume policy {name}' shows the other; confirm or change it."
+            "The two sides of a partition set different policies for {name}, and one was dropped. 'palisade volume policy {name}' shows the one that stays; confirm or change it."
         );
         let remedy = format!("palisade volume policy {name} {option}");
         let short = "conflicting policies; set one with 'palisade volume policy'";

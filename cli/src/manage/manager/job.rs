@@ -1,8 +1,7 @@
 //! `palisade job`.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use palisade_api::call;
-use palisade_api::types::Group;
 use palisade_record::job::{State, Status};
 
 use crate::journal::notice;
@@ -98,19 +97,27 @@ pub fn planned(is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Status>> {
     Ok(jobs)
 }
 
-/// Waits until another command's job has ended, whatever its result. Fails if its node is down.
+/// Waits until another command's job has ended, whatever its result. Fails as soon as its node is down.
 pub fn await_end(job: Status) -> Result<()> {
-    let Status { id, command, node, .. } = &job;
-    ensure!(
-        !is_down(&manager::send(&call::known_group())?, node),
-        "'{command}' is unfinished on {node}, which is not responding; bring that node back, or run 'palisade job cancel {id}'"
-    );
-    notice(&format!("waiting for '{command}'; 'palisade job cancel {id}' stops it"));
-    follow(job).map(drop)
+    notice(&format!("waiting for '{}'; 'palisade job cancel {}' stops it", job.command, job.id));
+    let refuse = |Status { id, command, node, .. }: &Status| {
+        bail!(
+            "'{command}' is unfinished on {node}, which is not responding; bring that node back, or run 'palisade job cancel {id}'"
+        )
+    };
+    follow_with(job, refuse).map(drop)
 }
 
 /// Prints a job's output until it ends.
-fn follow(mut job: Status) -> Result<Status> {
+fn follow(job: Status) -> Result<Status> {
+    follow_with(job, |job| {
+        notice(&format!("waiting: the job is on {}, which is not responding", job.node));
+        Ok(())
+    })
+}
+
+/// `on_loss` is called whenever the job's node stops responding.
+fn follow_with(mut job: Status, on_loss: impl Fn(&Status) -> Result<()>) -> Result<Status> {
     let (mut shown, mut was_down) = (Vec::new(), false);
     loop {
         job.output.iter().filter(|line| !shown.contains(*line)).for_each(|line| notice(line));
@@ -123,15 +130,13 @@ fn follow(mut job: Status) -> Result<Status> {
             "cannot follow job {} without a majority; see 'palisade manager status'",
             job.id
         );
-        if !std::mem::replace(&mut was_down, is_down(&group, &job.node)) && was_down {
-            notice(&format!("waiting: the job is on {}, which is not responding", job.node));
+        let is_down = group.members.iter().any(|member| member.name == job.node && member.error.is_some());
+        if is_down && !was_down {
+            on_loss(&job)?;
         }
+        was_down = is_down;
         (shown, job) = (job.output, manager::send(&call::wait_for_job(&job.id))?);
     }
-}
-
-fn is_down(group: &Group, node: &str) -> bool {
-    group.members.iter().any(|member| member.name == node && member.error.is_some())
 }
 
 fn state(job: &Status) -> String {
