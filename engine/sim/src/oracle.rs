@@ -96,8 +96,11 @@ impl World {
         self.counts.0 += 1;
         // A replica may have acknowledged it from a cache that is gone by now.
         let is_gone = reached.iter().any(|m| self.core(m.idx()).is_none())
-            || self.nodes.iter().all(|m| m.disk(v) != DiskState::UpToDate);
-        if self.is_guaranteed() && is_gone {
+            || !self
+                .nodes
+                .iter()
+                .any(|m| m.disk(v) == DiskState::UpToDate && m.is_vetted(self.is_guaranteed()));
+        if is_gone {
             self.lost_a_copy(NodeMask::EMPTY);
         }
         if fua {

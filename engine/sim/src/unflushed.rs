@@ -23,8 +23,10 @@ impl World {
             // With quorum, the nodes that lost power may form a majority with stale ones before the last replica that has
             // everything joins them. A node that sees a Primary does not help them.
             let sees_primary = |s: &State| s.primary_peers().iter().any(|p| nodes[p.idx()].core.is_some());
-            let guards =
-                |m: &usize| current(*m) || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()));
+            let guards = |m: &usize| {
+                current(*m) && nodes[*m].is_vetted(guaranteed)
+                    || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()))
+            };
             let voters = (0..nodes.len()).filter(|m| !learners.has(node_id(*m)));
             let enough = !quorum || voters.clone().filter(guards).count() * 2 > voters.count();
             // Zeroes have no number: a replica may have them from before.
