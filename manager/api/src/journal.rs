@@ -54,12 +54,6 @@ impl Journal {
     }
 }
 
-/// Returns the directory with an empty file for each job that this node has recently seen end. No backup of the manager contains it.
-#[must_use]
-pub fn ended_directory() -> PathBuf {
-    palisade_control::runtime_dir().join("manager/ended-jobs")
-}
-
 /// Returns the directory of the journals, below that of a manager.
 #[must_use]
 pub fn directory(manager: &Path) -> PathBuf {

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use palisade_api::journal;
-use palisade_os::file;
 use palisade_plan::jobs::{self, Observed};
 use palisade_record::job::{self, Attempt, Job, Resume, Ticket};
 use tokio::process::Child;
@@ -34,8 +33,6 @@ pub struct Runner {
     /// Since when this node has had a leader. Before that, the silence of others may have been its own.
     led: Option<Instant>,
     output_time: u64,
-    /// The IDs of the jobs that were unfinished.
-    unfinished: BTreeSet<String>,
 }
 
 pub async fn maintain(manager: Arc<Manager>) {
@@ -51,6 +48,7 @@ pub async fn reconcile(manager: &Manager) -> bool {
     let mut runner = manager.runner.lock().await;
     let unfinished = job::unfinished(&manager.record.borrow());
     runner.observe(manager, &unfinished);
+    manager.forget_restore();
     if runner.led.is_some() && !unfinished.is_empty() {
         // The next pass retries.
         let started =
@@ -76,19 +74,6 @@ pub async fn reconcile(manager: &Manager) -> bool {
 }
 
 impl Runner {
-    /// Every member notes which jobs end, because any of them could take one over from a restored record.
-    fn follow_ends(&mut self, manager: &Manager, unfinished: &[Job]) {
-        let ids = unfinished.iter().map(|job| job.status.id.clone()).collect();
-        for id in std::mem::replace(&mut self.unfinished, ids).difference(&self.unfinished) {
-            if manager.record.borrow().get::<Job>(id).is_some_and(|job| job.status.state.is_final()) {
-                let noted = note_end(id).map_err(|why| format!("cannot note the end of job {id}: {why}"));
-                manager.report("ended-jobs", noted);
-            }
-        }
-        let has_ended = |id: &&String| file::exists(&journal::ended_directory().join(id));
-        self.observed.ended = self.unfinished.iter().filter(has_ended).cloned().collect();
-    }
-
     fn observe(&mut self, manager: &Manager, unfinished: &[Job]) {
         let has_leader = manager.store().is_ok_and(|store| store.view().leader.is_some());
         self.led = has_leader.then(|| self.led.unwrap_or_else(Instant::now));
@@ -100,7 +85,7 @@ impl Runner {
         }
         self.observed.node.clone_from(&manager.name);
         self.observed.time = palisade_os::clock::unix_seconds();
-        self.follow_ends(manager, unfinished);
+        self.observed.inherited.clone_from(&manager.state().inherited);
         self.observed.update(now, unfinished, |ticket| {
             let recorded = unfinished.iter().find(|job| !has_output && job.status.id == ticket.job);
             match journal::read(&journal::path(&manager.directory, ticket)) {
@@ -153,18 +138,6 @@ fn remove_journals(manager: &Manager, current: &BTreeSet<Ticket>) {
             let _ = std::fs::remove_file(file.path());
         }
     }
-}
-
-/// Keeps a restored record from running the job again, for as long as it is recent enough to be resumed.
-fn note_end(id: &str) -> io::Result<()> {
-    let directory = journal::ended_directory();
-    file::create_dirs(&directory)?;
-    for old in std::fs::read_dir(&directory)?.flatten() {
-        if age(&old) > Some(Duration::from_secs(jobs::GIVE_UP_SECONDS)) {
-            std::fs::remove_file(old.path())?;
-        }
-    }
-    std::fs::write(directory.join(id), "")
 }
 
 fn age(file: &DirEntry) -> Option<Duration> {

@@ -25,6 +25,7 @@ mod listen;
 mod manager;
 mod peer;
 mod repair;
+mod restored;
 mod session;
 mod upkeep;
 

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use palisade_api::{Code, Error};
 use palisade_os::{child, file};
+use palisade_plan::jobs::Inherited;
 use palisade_record::Record;
 use palisade_record::epoch::{Seat, Standing};
-use palisade_record::job;
+use palisade_record::job::{self, Job};
 use palisade_record::node::Node;
 use palisade_record::operation::{Operation, Outcome};
 use palisade_store::{Image, Store};
@@ -23,6 +24,7 @@ use crate::directory::Directory;
 use crate::identity::Identity;
 use crate::jobs::Runner;
 use crate::link::Links;
+use crate::restored;
 
 /// The exit status of `palisade-manager check` if it cannot tell. Any other failure, also a panic, means damage.
 const EXIT_UNREADABLE: u8 = 3;
@@ -59,6 +61,7 @@ pub struct State {
     pub lacks_majority: bool,
     /// A member has said that this node was removed.
     pub is_removed: bool,
+    pub inherited: Inherited,
 }
 
 impl Manager {
@@ -188,8 +191,9 @@ impl Manager {
             self.close().await;
             self.report("store", Err(format!("cannot write {}: {why}", self.store_path().display())));
         } else if self.is_store_closed() {
+            let is_restored = restored::detect(&self.store_path());
             let result = match self.verify().await {
-                Ok(()) => self.open().await.map_err(Into::into),
+                Ok(()) => self.open(is_restored).await.map_err(Into::into),
                 failed => failed,
             };
             self.report(
@@ -217,13 +221,29 @@ impl Manager {
         Ok(())
     }
 
-    async fn open(&self) -> io::Result<()> {
+    async fn open(&self, is_restored: bool) -> io::Result<()> {
         let store =
             Store::open(&self.store_path(), self.fingerprint(), self.record.clone(), self.links.clone())
                 .await?;
-        self.state().store = Some(Arc::new(store));
+        let jobs = job::unfinished(&self.record.borrow()).into_iter().map(|job| job.status.id).collect();
+        {
+            let mut state = self.state();
+            let is_restored = is_restored || state.inherited.is_restored;
+            (state.store, state.inherited) = (Some(Arc::new(store)), Inherited { jobs, is_restored });
+        }
+        self.forget_restore();
         self.report("nodes", self.nodes().save());
         Ok(())
+    }
+
+    /// Forgets that the store was restored, once the record marks all jobs that came with it.
+    pub fn forget_restore(&self) {
+        let Inherited { jobs, is_restored: true } = self.state().inherited.clone() else { return };
+        let is_unmarked = |job: &Job| !job.is_restored && jobs.contains(&job.status.id);
+        let unfinished = job::unfinished(&self.record.borrow());
+        if !unfinished.iter().any(is_unmarked) && restored::forget(&self.store_path()).is_ok() {
+            self.state().inherited.is_restored = false;
+        }
     }
 
     /// Stops Raft, and returns the final record. The caller holds `moving`.
@@ -240,7 +260,7 @@ impl Manager {
         let path = self.store_path();
         let replace = async {
             tokio::task::spawn_blocking(move || palisade_store::create(&path, seat, &image)).await??;
-            self.open().await
+            self.open(false).await
         };
         let result = replace.await.map_err(|why| {
             Code::Internal.with(format!("cannot write {}: {why}", self.store_path().display()))

@@ -13,9 +13,9 @@ pub const RUNNING_MAX: usize = 4;
 const RETRY_SECONDS: [u64; 5] = [2, 10, 30, 120, 300];
 /// When a node has been silent for this long, another one takes its jobs over.
 const TAKEOVER_SECONDS: u64 = 45;
-/// A job that no other node can run waits this long for its own. No job is resumed later, because a record from a backup
-/// has jobs that have long ended.
-pub const GIVE_UP_SECONDS: u64 = 900;
+/// A job that no other node can run waits this long for its own. No job is resumed later, because a store that was
+/// rolled back unnoticed has jobs that have long ended.
+const GIVE_UP_SECONDS: u64 = 900;
 /// How often a node notes that it still has a job.
 const ATTEND_SECONDS: u64 = 60;
 
@@ -28,14 +28,23 @@ pub struct Observed {
     pub now: u64,
     /// Seconds since 1970. It only ever stops a job.
     pub time: u64,
-    /// The unfinished jobs that this node has seen end. The record was restored then.
-    pub ended: BTreeSet<String>,
+    /// What it has found in its store.
+    pub inherited: Inherited,
     /// The attempts that the record had on this node when it looked, each with its last lines.
     pub attempts: BTreeMap<Ticket, (Attempt, Vec<String>)>,
     /// When it first saw each job queued.
     pub queued: BTreeMap<Ticket, u64>,
     /// For how many seconds each silent member has been so.
     pub silent: BTreeMap<String, u64>,
+}
+
+/// The jobs that were unfinished in a node's store when it was opened. Unlike later ones, they can be of any age.
+#[derive(Clone, Debug, Default)]
+pub struct Inherited {
+    /// Their IDs.
+    pub jobs: BTreeSet<String>,
+    /// The store is from a backup.
+    pub is_restored: bool,
 }
 
 impl Observed {
@@ -66,6 +75,7 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
     let mut started = Vec::new();
     for old in job::unfinished(draft.record) {
         let mut job = old.clone();
+        job.is_restored |= observed.inherited.is_restored && observed.inherited.jobs.contains(&job.status.id);
         if job.status.node != observed.node {
             take_over(&mut job, draft.record, observed);
         } else if let Some((attempt, output)) =
@@ -95,8 +105,12 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
 
 /// Fails a queued job that may come from a backup, and could undo what was done since.
 fn attend(job: &mut Job, observed: &Observed) {
+    // The time of its creation is from another clock, so it is the last resort.
+    if job.attended == 0 && observed.inherited.jobs.contains(&job.status.id) {
+        job.attended = job.status.time;
+    }
     let age = observed.time.saturating_sub(job.attended);
-    let is_stale = job.attended > 0 && age > GIVE_UP_SECONDS || observed.ended.contains(&job.status.id);
+    let is_stale = job.is_restored || job.attended > 0 && age > GIVE_UP_SECONDS;
     if is_stale && job.status.state == State::Queued {
         job.status.state = State::Failed;
         let why = "not resumed: it was interrupted too long ago, or the record was restored; repeat the command if it is still wanted";
@@ -180,7 +194,7 @@ mod tests {
     #[test]
     fn a_job_from_a_backup_is_not_resumed() {
         const BEGIN: u64 = 1_000_000;
-        for (running, down, has_ended, expected) in [
+        for (running, down, is_restored, expected) in [
             (0, 800, false, State::Queued),
             (5000, 800, false, State::Queued),
             (0, 1000, false, State::Failed),
@@ -196,13 +210,30 @@ mod tests {
                 let observed = Observed {
                     node: "a".to_owned(),
                     time: BEGIN + seconds,
-                    ended: has_ended.then(String::new).into_iter().collect(),
+                    inherited: Inherited {
+                        jobs: is_restored.then(String::new).into_iter().collect(),
+                        is_restored,
+                    },
                     attempts: [(job.ticket(), (attempt, Vec::new()))].into(),
                     ..Observed::default()
                 };
                 record.update(Version { writer: 1, counter }, |draft| reconcile(draft, &observed));
             }
-            assert_eq!(job::all(&record)[0].status.state, expected, "{running} {down} {has_ended}");
+            assert_eq!(job::all(&record)[0].status.state, expected, "{running} {down} {is_restored}");
+        }
+    }
+
+    #[test]
+    fn a_job_that_its_node_never_saw_is_as_old_as_its_request() {
+        for (is_inherited, expected) in [(false, State::Queued), (true, State::Failed)] {
+            let job = Job { status: Status { time: 1, ..Status::default() }, ..Job::default() };
+            let jobs = is_inherited.then(String::new).into_iter().collect();
+            let inherited = Inherited { jobs, is_restored: false };
+            let observed = Observed { time: 1000, inherited, ..Observed::default() };
+            let mut record = Record::default();
+            record.update(Version { writer: 1, counter: 1 }, |draft| job::append(draft, &job));
+            record.update(Version { writer: 1, counter: 2 }, |draft| reconcile(draft, &observed));
+            assert_eq!(job::all(&record)[0].status.state, expected, "{is_inherited}");
         }
     }
 }

@@ -118,6 +118,9 @@ pub struct Job {
     /// When its node last attended to it, in seconds since 1970. Zero until it has.
     #[serde(default)]
     pub attended: u64,
+    /// A member has found it in a store from a backup, so it may have ended since.
+    #[serde(default)]
+    pub is_restored: bool,
 }
 
 /// Names one attempt.
@@ -179,6 +182,7 @@ impl Job {
         let rank = |job: &Self| (job.status.state.is_final(), job.status.attempt);
         let mut later = if rank(&self) < rank(other) { other.clone() } else { self.clone() };
         later.is_overtaken = self.is_overtaken || other.is_overtaken;
+        later.is_restored = self.is_restored || other.is_restored;
         later.status.cancelling = self.status.cancelling || other.status.cancelling;
         later
     }

@@ -189,7 +189,8 @@ fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
     }
     succeeds(&lab, "bob", "systemctl stop hold");
     succeeds(&lab, "alice", &format!("palisade job wait {job} && {create}"));
-    stopped("tar xPf /root/old.tar");
+    // As after a reboot, nothing else is left of the job.
+    stopped("tar xPf /root/old.tar && rm -r /run/palisade/manager");
     shows(&lab, "alice", &format!("palisade job show {job}"), "not resumed");
     for node in ["alice", "charlie"] {
         let delete = format!("palisade volume delete web --yes --on alice,bob --id {id}");
