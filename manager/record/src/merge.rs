@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::change::Change;
 use crate::job::Job;
-use crate::node::Node;
+use crate::node::{Node, Settings};
 use crate::record::{Object, Version};
 use crate::volume::Volume;
 use crate::{Draft, Kind, Record};
@@ -34,6 +34,7 @@ pub fn merge(draft: &mut Draft<'_>, theirs: &Record) {
                     continue;
                 }
                 let united = unite(key, &own.value, &other.value, Node::unite)
+                    .or_else(|| unite(key, &own.value, &other.value, Settings::unite))
                     .or_else(|| unite(key, &own.value, &other.value, Change::unite))
                     .or_else(|| unite(key, &own.value, &other.value, Job::unite));
                 draft.put_value(key.clone(), united.unwrap_or_else(|| own.value.clone()), false);
@@ -155,6 +156,21 @@ mod tests {
         assert!(web.tags_conflict);
         let set = |draft: &mut Draft<'_>| volume::set_tags(draft, "web", &web.id, &web.tags, &web.tags);
         assert!(!record.update(Version { writer: 1, counter: 4 }, set).unwrap().unwrap().tags_conflict);
+    }
+
+    #[test]
+    fn different_settings_of_a_node_are_combined() {
+        let side = |writer, settings: Settings| {
+            let mut record = Record::default();
+            record.update(Version { writer, counter: 1 }, |draft| draft.put(&settings));
+            record
+        };
+        let racked = side(1, Settings { domain: Some("rack".into()), ..Settings::default() });
+        let excluded = side(2, Settings { is_excluded: true, ..Settings::default() });
+        for sides in [[&racked, &excluded], [&excluded, &racked]] {
+            let united: Settings = union(sides).get("").unwrap();
+            assert!(united.domain.is_some() && united.is_excluded);
+        }
     }
 
     proptest! {

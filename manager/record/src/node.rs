@@ -56,6 +56,17 @@ pub struct Settings {
     pub is_excluded: bool,
 }
 
+impl Settings {
+    /// Keeps what either side has said against placing replicas there.
+    pub(crate) fn unite(self, other: &Self) -> Self {
+        Self {
+            domain: self.domain.or_else(|| other.domain.clone()),
+            is_excluded: self.is_excluded || other.is_excluded,
+            ..self
+        }
+    }
+}
+
 impl Kind for Settings {
     const PREFIX: &'static str = "node-settings/";
 
