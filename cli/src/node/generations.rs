@@ -49,7 +49,7 @@ pub fn check_known(volume: &str, known: &BTreeSet<u64>) -> Result<()> {
     ensure!(
         own.first().is_some_and(|current| *current == UUID_JUST_CREATED || known.contains(current))
             || storage::superblock(&disk).is_some_and(|superblock| is_known(&superblock, known)),
-        "'{volume}' may have been written here after the command; run 'palisade volume delete {volume}' on {0} to delete it anyway, or 'palisade node forget {0}' to keep it",
+        "'{volume}' may have been written here after the command; run 'palisade volume delete {volume}' on {0} to delete it anyway, or 'palisade node forget {0} --volume {volume}' to keep it",
         palisade_os::hostname()
     );
     Ok(())

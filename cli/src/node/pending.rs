@@ -207,7 +207,7 @@ fn checked_file(volume: &str, expected: &[&Vec<String>]) -> Result<Option<String
     let (path, text) = tasks::file(volume)?;
     if !expected.contains(&&edit::words(volume, &text)?) {
         bail!(
-            "{} was changed on this node only; make the change by hand, then run 'palisade node forget {}'",
+            "{} was changed on this node only; make the change by hand, then run 'palisade node forget {} --volume {volume}'",
             path.display(),
             palisade_os::hostname()
         );

@@ -34,9 +34,10 @@ impl StaleDisk {
         let Some(disk) = Disk::at(&self.path).ok().filter(|_| is_unused) else { return Ok(()) };
         self.delete(&disk).map_err(|why| {
             anyhow!(
-                "{} was kept: {why:#}; copy what you need and remove the disk and its snapshots, or run 'palisade node forget {}' to keep them",
+                "{} was kept: {why:#}; copy what you need and remove the disk and its snapshots, or run 'palisade node forget {} --volume {}' to keep them",
                 self.path.display(),
-                palisade_os::hostname()
+                palisade_os::hostname(),
+                self.volume
             )
         })
     }

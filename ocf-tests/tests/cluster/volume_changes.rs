@@ -142,7 +142,9 @@ fn a_node_that_was_down_catches_up() {
         "palisade status",
         "failed: bob: /etc/drbd.d/edited.res was changed on this node only",
     );
-    succeeds(&lab, "alice", "palisade node forget bob");
+    fails(&lab, "alice", "palisade node forget bob --volume web", &["no change of 'web' is pending"]);
+    shows(&lab, "alice", "palisade status", "palisade node forget bob --volume edited");
+    succeeds(&lab, "alice", "palisade node forget bob --volume edited");
     succeeds(
         &lab,
         "bob",

@@ -234,7 +234,7 @@ fn update(name: &str, text: &str, files: &BTreeMap<String, String>, old: &[Pendi
     };
     if let Some(node) = files.keys().find(|node| is_recreated(node)) {
         bail!(
-            "{node} has deleted '{name}' and has a new volume of that name; run 'palisade node forget' for both sides to keep both volumes"
+            "{node} has deleted '{name}' and has a new volume of that name; run 'palisade node forget NODE --volume {name}' for both sides to keep both volumes"
         );
     }
     let restore = Edit::Restore(edit::section(name, &text)?.to_owned());

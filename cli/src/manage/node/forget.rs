@@ -1,6 +1,6 @@
 //! `palisade node forget`.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use super::site::Site;
 use crate::config::edit::Edit;
@@ -16,14 +16,21 @@ use crate::remote::pending;
 pub struct Args {
     /// Name of the node
     node: String,
+    /// Discard only the changes of this volume
+    #[arg(long)]
+    volume: Option<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let node = &args.node;
-    let site = Site::lock(&[], &format!("node forget {node}"))?;
+    let only = args.volume.as_ref().map(|volume| format!(" --volume {volume}")).unwrap_or_default();
+    let site = Site::lock(&[], &format!("node forget {node}{only}"))?;
     let mut changes = pending::collect(&site.nodes);
     changes.retain(|change| change.nodes.contains(node));
-    if changes.is_empty() {
+    if let Some(volume) = &args.volume {
+        changes.retain(|change| change.action.volume() == Some(volume));
+        ensure!(!changes.is_empty(), "no change of '{volume}' is pending for {node}");
+    } else if changes.is_empty() {
         bail!("no change is pending for {node}");
     }
     for mut change in changes {
