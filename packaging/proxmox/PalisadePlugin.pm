@@ -1,7 +1,9 @@
 package PVE::Storage::Custom::PalisadePlugin;
 
-# Disks of Proxmox VE guests as replicated volumes. Every change of a volume is a call of `palisade volume`.
-# docs/proxmox.md says how to set it up.
+# Disks of Proxmox VE guests as replicated volumes. docs/proxmox.md says how to set it up.
+#
+# Changes of a volume are jobs of the manager's API. What has to work without a majority of the managers calls
+# `palisade volume`: listing and opening disks, and taking and reading snapshots.
 #
 # It must never delete a disk unless Proxmox VE asks for that, or the failing call has itself created it: under the name of
 # a volume that could not be created, there may be an older one with data.
@@ -9,13 +11,14 @@ package PVE::Storage::Custom::PalisadePlugin;
 use strict;
 use warnings;
 
-use Digest::SHA ();
-use Fcntl       qw(LOCK_EX LOCK_NB O_RDONLY O_WRONLY SEEK_END SEEK_SET);
-use File::Path  ();
-use IO::Handle  ();
-use JSON::PP    ();
-use POSIX       ();
-use Time::HiRes ();
+use Digest::SHA      ();
+use Fcntl            qw(LOCK_EX LOCK_NB O_RDONLY O_WRONLY SEEK_END SEEK_SET);
+use File::Path       ();
+use IO::Handle       ();
+use IO::Socket::UNIX ();
+use JSON::PP         ();
+use POSIX            ();
+use Time::HiRes      ();
 
 use PVE::Tools ();
 use base qw(PVE::Storage::Plugin);
@@ -32,6 +35,12 @@ use constant UP_TIMEOUT => 20;
 # A node stays Primary for about a second after the last program has closed the volume.
 use constant DEMOTE_TIMEOUT => 10;
 
+# For the end of another job of the volume.
+use constant BUSY_TIMEOUT => 30;
+
+# The manager gives up on a request sooner.
+use constant REQUEST_TIMEOUT => 120;
+
 use constant POLL_SECONDS => 0.5;
 
 use constant STREAM_FORMAT => 'raw+size';
@@ -39,6 +48,8 @@ use constant CHUNK_BYTES   => 1024 * 1024;
 
 # The size of a volume is a multiple of this.
 use constant BLOCK_BYTES => 4096;
+
+my $MANAGER_SOCKET = '/run/palisade/manager/api.sock';
 
 # Where `palisade volume snapshots attach` creates its links.
 my $SNAPSHOT_LINKS = '/dev/drbd/snapshots';
@@ -106,10 +117,68 @@ sub options {
     };
 }
 
-# --- The command
-
 # The services of Proxmox VE run with `perl -T`, and pass what the plug-in returns to other programs.
 sub _untainted { return ($_[0] =~ m/\A(.*)\z/s)[0] }
+
+# --- The API
+
+sub _connect {
+    my $manager = IO::Socket::UNIX->new(Peer => $MANAGER_SOCKET);
+    return $manager if $manager;
+    PVE::Tools::run_command(['palisade', 'manager', 'start']);
+    return IO::Socket::UNIX->new(Peer => $MANAGER_SOCKET) || die "cannot connect to $MANAGER_SOCKET: $!\n";
+}
+
+# Returns the body of the response: a job, or an error with a `code`. With HTTP/1.0, it ends with the connection.
+sub _request {
+    my ($method, $path, $body) = @_;
+    my ($manager, $text) = (_connect(), $body ? JSON::PP::encode_json($body) : '');
+    $manager->sockopt(Socket::SO_RCVTIMEO(), pack 'l!l!', REQUEST_TIMEOUT, 0);
+    my $head = "$method $path HTTP/1.0\r\npalisade-user: proxmox\r\ncontent-length: " . length $text;
+    local $SIG{PIPE} = 'IGNORE';
+    _write($manager, $MANAGER_SOCKET, "$head\r\n\r\n$text");
+    my (undef, $json) = split m/\r\n\r\n/, do { local $/; <$manager> } // '', 2;
+    my $answer = eval { JSON::PP::decode_json(_untainted($json // '')) };
+    die "the Palisade manager did not answer; see 'journalctl -u palisade-manager'\n" if ref $answer ne 'HASH';
+    return $answer;
+}
+
+# Runs a job to its end.
+sub _job {
+    my ($action, $name, %fields) = @_;
+    my $end = Time::HiRes::time() + BUSY_TIMEOUT;
+    my $job;
+    while (1) {
+        $job = _request('POST', '/v1/jobs', { action => $action, name => $name, %fields });
+        last if ($job->{code} // '') ne 'conflict' || Time::HiRes::time() >= $end;
+        Time::HiRes::sleep(POLL_SECONDS);
+    }
+    my $id = $job->{id} // die "palisade $action: $job->{message}\n";
+    my $has_ended = eval {
+        while ($job->{state} =~ m/\A(?:queued|running)\z/) {
+            $job = _request('GET', "/v1/jobs/$id/wait");
+            die "palisade $action: $job->{message}\n" if $job->{code};
+        }
+        1;
+    };
+    if (!$has_ended) {
+        # The task was stopped or has timed out. Its job must not run later, unnoticed.
+        my $error = $@;
+        eval { _request('POST', "/v1/jobs/$id/cancel"); 1 } or warn $@;
+        die $error;
+    }
+    my @output = @{ $job->{output} };
+    if ($job->{state} eq 'done') {
+        print STDERR "$_\n" for @output;    # for the log of the task
+        return;
+    }
+    my @reasons = map { m/\Apalisade volume: (.*)/ } @output;
+    die "palisade $action: @{ @reasons ? \@reasons : \@output } (job $id $job->{state})\n";
+}
+
+sub _boolean { return $_[0] ? JSON::PP::true : JSON::PP::false }
+
+# --- The command
 
 # Runs `palisade volume`, and gives what it prints.
 sub _palisade {
@@ -305,18 +374,22 @@ sub alloc_image {
     $volname ||= $class->find_free_diskname($storeid, $scfg, $vmid, $fmt);
     $class->_check_owner($volname, $vmid);
 
-    # With --allow-degraded, the command fails if the volume exists.
-    my @words = ($class->_name($storeid, $volname), "--size=${kibibytes}K", '--allow-degraded');
-    push @words, '--on=' . join ',', _nodes($scfg, 'palisade-replicas');
-    push @words, "--tiebreaker=$_" for _nodes($scfg, 'palisade-tiebreaker');
-    push @words, "--pool=$scfg->{pool}" if defined $scfg->{pool};
-    push @words, "--network=$scfg->{'palisade-network'}" if defined $scfg->{'palisade-network'};
-    push @words, '--sparse' if $scfg->{sparse};
-
-    # Containers do not move while they run, and two nodes that mount one file system at once destroy it.
     my $content = $scfg->{content} // { images => 1 };
-    push @words, '--live-migration' if $content->{images};
-    _palisade('create', \@words);
+    _job(
+        'create-volume', $class->_name($storeid, $volname),
+        size       => "${kibibytes}K",
+        on         => [_nodes($scfg, 'palisade-replicas')],
+        tiebreaker => (_nodes($scfg, 'palisade-tiebreaker'))[0] // undef,
+        pool       => $scfg->{pool},
+        network    => $scfg->{'palisade-network'},
+        sparse     => _boolean($scfg->{sparse}),
+
+        # It also makes the job fail if the volume exists.
+        'allow-degraded' => _boolean(1),
+
+        # Containers do not move while they run, and two nodes that mount one file system at once destroy it.
+        'live-migration' => _boolean($content->{images}),
+    );
     return $class->_volname($volname);
 }
 
@@ -336,8 +409,7 @@ sub free_image {
     }
 
     # The nodes are for what an interrupted command has left, and this node does not know. A disk may have moved to others.
-    my $nodes = join ',', _nodes($scfg, 'palisade-replicas', 'palisade-tiebreaker');
-    _palisade('delete', [$name, '--yes', $row ? () : "--on=$nodes"]);
+    _job('delete-volume', $name, $row ? () : (on => [_nodes($scfg, 'palisade-replicas', 'palisade-tiebreaker')]));
     return;
 }
 
@@ -351,7 +423,8 @@ sub volume_size_info {
 sub volume_resize {
     my ($class, $scfg, $storeid, $volname, $bytes, $is_running, $snapname) = @_;
     die "a snapshot cannot be resized\n" if length $snapname;
-    _palisade('grow', [$class->_name($storeid, $volname), POSIX::ceil($bytes / 1024) . 'K', $scfg->{sparse} ? '--sparse' : ()]);
+    my $size = POSIX::ceil($bytes / 1024) . 'K';
+    _job('grow-volume', $class->_name($storeid, $volname), size => $size, sparse => _boolean($scfg->{sparse}));
     return 1;
 }
 
@@ -395,7 +468,7 @@ sub _rename {
     my ($class, $storeid, $volname, $new) = @_;
     my $name = $class->_name($storeid, $volname);
     _volume($name, DEMOTE_TIMEOUT, \&_is_unused);
-    _palisade('rename', [$name, $class->_name($storeid, $new)]);
+    _job('rename-volume', $name, new => $class->_name($storeid, $new));
     return $class->_volname($new);
 }
 
@@ -473,7 +546,7 @@ sub volume_snapshot_rollback {
     my ($class, $scfg, $storeid, $volname, $snapname) = @_;
     my $name = $class->_name($storeid, $volname);
     _volume($name, DEMOTE_TIMEOUT, \&_is_unused);
-    _palisade('snapshots', ['restore', $name, _label($snapname), '--yes']);
+    _job('restore-snapshot', $name, label => _label($snapname));
     return;
 }
 
@@ -493,7 +566,7 @@ sub _delete_snapshot {
     my ($storeid, $name, $label) = @_;
     my $prefix = _copy_prefix($storeid, $name, $label);
     _delete_copy($_) for grep { index($_, $prefix) == 0 } map { $_->{name} } @{ _rows('list') };
-    _palisade('snapshots', ['delete', $name, $label, '--yes']);
+    _job('delete-snapshot', $name, label => $label);
     return;
 }
 
@@ -565,7 +638,7 @@ sub _close_snapshot {
 
 sub _delete_copy {
     my ($copy) = @_;
-    _palisade('delete', [$copy, '--yes']);
+    _job('delete-volume', $copy);
     for my $found (grep { (readlink($_) // '') eq _device($copy) } glob "$SNAPSHOT_LINKS/*/*") {
         my $link = _untainted($found);
         unlink $link;

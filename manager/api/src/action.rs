@@ -45,7 +45,7 @@ actions! {
     CreateVolume: "volume create" (name: Name) {
         size: Option<Text>, on: Vec<Name>, tiebreaker: Option<Name>, replicas: Option<Count>, rebuild_after: Option<Text>,
         pool: Option<Text>, network: Option<Text>, sparse: bool, zeroed: bool, live_migration: bool, allow_degraded: bool, mkfs: Option<Name>,
-        fast_failover: bool, prefer: Option<Name>, tags: Vec<Tag>
+        fast_failover: bool, prefer: Option<Name>, tags: Vec<Tag>, for_containers: bool
     }
     /// `palisade volume clone`
     CloneVolume: "volume clone" (name: Name, new: Name) {
@@ -61,7 +61,7 @@ actions! {
     /// `palisade volume rename`
     RenameVolume: "volume rename" (name: Name, new: Name) {}
     /// `palisade volume delete`
-    DeleteVolume: "volume delete --yes" (name: Name) { on: Vec<Name>, id: Option<Name> }
+    DeleteVolume: "volume delete --yes" (name: Name) { on: Vec<Name>, id: Option<Name>, unless_held: bool }
     /// `palisade volume attach`
     AttachVolume: "volume attach" (name: Name, node: Name) { network: Option<Text> }
     /// `palisade volume detach`
@@ -161,6 +161,7 @@ impl Action {
             Self::CreateSnapshot { .. }
             | Self::DeleteSnapshot { .. }
             | Self::RenameVolume { .. }
+            | Self::DeleteVolume { unless_held: true, .. }
             | Self::SetNode { .. } => (Scope::Volumes, Resume::Never),
             Self::StartService { .. }
             | Self::RestartService { .. }

@@ -1,11 +1,12 @@
 //! The manager's HTTP API: its [requests](call), their [bodies](types), and a [client] for the local socket.
 //!
-//! Each change of a volume, a service or a node is an [action], which becomes a job that reports through a [journal].
+//! Each change of a volume, a service or a node is an [action], which becomes a [job] that reports through a [journal].
 
 pub mod action;
 pub mod call;
 pub mod client;
 mod error;
+pub mod job;
 pub mod journal;
 pub mod text;
 pub mod types;

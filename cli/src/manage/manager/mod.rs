@@ -8,6 +8,7 @@ mod resolve;
 mod status;
 mod token;
 
+use crate::node::manager;
 use crate::remote::outcome::exit_status;
 
 /// Connect nodes without root ssh, and manage API tokens
@@ -23,6 +24,8 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     Status(status::Args),
+    /// Start the manager of this node, now and at every boot, for a program that uses its API
+    Start,
     Add(join::AddArgs),
     Invite(join::InviteArgs),
     /// Join a group with a token from 'palisade manager invite', read from standard input
@@ -37,6 +40,7 @@ enum Command {
 pub fn run(args: &Args) -> i32 {
     let result = match &args.command {
         Command::Status(args) => status::run(args),
+        Command::Start => manager::start(),
         Command::Add(args) => join::add(args),
         Command::Invite(args) => join::invite(args),
         Command::Join => join::join(),

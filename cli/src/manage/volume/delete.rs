@@ -47,16 +47,9 @@ pub struct Args {
     /// Refuse unless the volume has this ID, as the API lists it, and its pools are mounted
     #[arg(long)]
     pub id: Option<String>,
-    /// Keep the volume if a container engine of another node has it.
-    #[arg(skip)]
+    /// Keep the volume if a container engine on another node references it, and drop only this node's reference
+    #[arg(long, hide_short_help = true)]
     pub unless_held: bool,
-}
-
-impl Args {
-    /// The removal of a volume by a container engine of this node.
-    pub fn of(name: &str) -> Self {
-        Self { name: name.to_owned(), yes: true, on: Vec::new(), id: None, unless_held: true }
-    }
 }
 
 /// The volume as this node knows it.

@@ -155,9 +155,16 @@ pub fn taken_since(nodes: &[(String, Facts)]) -> Errors {
 pub struct Taken {
     pub minors: BTreeSet<u32>,
     pub ports: BTreeSet<u16>,
+    /// All even or all odd numbers, as this remainder says.
+    parity: Option<u16>,
 }
 
 impl Taken {
+    /// If exactly half of the nodes are up, the other half may be creating a volume too. Each leaves it half of the numbers.
+    pub fn share(&mut self, up: &BTreeSet<String>, down: &BTreeSet<String>) {
+        self.parity = (up.len() == down.len()).then(|| u16::from(up < down));
+    }
+
     pub fn add<'f>(&mut self, nodes: impl Iterator<Item = &'f Facts>) {
         for facts in nodes {
             self.minors.extend(&facts.minors);
@@ -167,8 +174,9 @@ impl Taken {
 
     /// The first minor and port that are free.
     pub fn next(&self) -> Result<(u32, u16)> {
-        let minor = (MINORS_FROM..1 << 20).find(|minor| !self.minors.contains(minor));
-        let port = (PORTS_FROM..u16::MAX).find(|port| !self.ports.contains(port));
+        let is_ours = |number: u32| self.parity.is_none_or(|theirs| number % 2 != u32::from(theirs));
+        let minor = (MINORS_FROM..1 << 20).find(|minor| !self.minors.contains(minor) && is_ours(*minor));
+        let port = (PORTS_FROM..u16::MAX).find(|port| !self.ports.contains(port) && is_ours((*port).into()));
         minor.zip(port).context("cannot find a minor number and a port that are free on all nodes")
     }
 }
@@ -289,6 +297,16 @@ mod tests {
             matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web already exists")),
             "{found:?}"
         );
+    }
+
+    #[test]
+    fn two_halves_choose_different_numbers() {
+        let next = |up: &str, down: &str| {
+            let mut taken = Taken::default();
+            taken.share(&[up.to_owned()].into(), &[down.to_owned()].into());
+            taken.next().unwrap()
+        };
+        assert_eq!([next("alice", "bob"), next("bob", "alice")], [(100, 7790), (101, 7791)]);
     }
 
     #[test]

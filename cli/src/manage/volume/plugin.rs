@@ -1,7 +1,8 @@
 //! `palisade volume plugin`: the volume protocol of Docker, which Podman speaks as well. JSON over HTTP on a unix socket.
 //!
 //! A volume can be used on each of its nodes, on one at a time: mounting makes the node Primary. Which containers use it
-//! is noted in files, so that the program may end and start again.
+//! is noted in files, so that the program may end and start again. Volumes are created and deleted through the manager's API;
+//! mounting needs no manager.
 //!
 //! An engine knows the containers of its own node only, and prunes what those do not use. So `Remove` deletes data only if
 //! an engine created the volume, and this node is the last one that [holds](holders) it.
@@ -15,7 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use palisade_api::job;
+use palisade_record::job::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
@@ -23,12 +26,11 @@ use tiny_http::{Header, Request, Response, Server};
 use crate::config::layout::{CONTAINER_MARK, check_name};
 use crate::config::load_layout;
 use crate::config::size::parse;
-use crate::manage::volume::{DEMOTE_TIMEOUT, create, delete, list};
+use crate::manage::volume::{DEMOTE_TIMEOUT, create, list};
 use crate::node::intent::interrupted_layout;
 use crate::node::message::for_wire;
 use crate::node::tool::{self, POLL_INTERVAL};
-use crate::node::{filesystem, holders, tasks};
-use crate::remote::operation;
+use crate::node::{filesystem, holders, manager, tasks};
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;
@@ -126,7 +128,7 @@ impl Plugin {
         };
         let answer = params.and_then(|params| self.execute(request.url(), &params));
         // Podman looks at the status alone, and for the reason only if that is an error.
-        let (status, answer) = for_wire(operation::end(answer)).map_or_else(
+        let (status, answer) = for_wire(answer).map_or_else(
             |why| {
                 eprintln!("palisade volume plugin: {} {why}", request.url());
                 (500, json!({ "Err": why }))
@@ -202,9 +204,11 @@ impl Plugin {
                  '-o size=10G -o on=alice,bob'"
             );
         };
-        let on = on.split(',').map(str::to_owned).collect();
-        let args = create::Args::new(&params.name, parse(&size)?, on, tiebreaker, pool).for_containers(kind);
-        create::run(&args)
+        parse(&size)?;
+        run_job(json!({
+            "action": "create-volume", "name": params.name, "size": size, "on": Vec::from_iter(on.split(',')),
+            "tiebreaker": tiebreaker, "pool": pool, "mkfs": kind.as_deref().unwrap_or("ext4"), "for-containers": true,
+        }))
     }
 
     fn mount(&self, params: &PluginRequest) -> Result<()> {
@@ -245,13 +249,21 @@ fn remove(name: &str) -> Result<()> {
         Err(_) => interrupted_layout(name).is_some(),
     };
     if is_ours && holders::is_held(name) {
-        return delete::run(&delete::Args::of(name));
+        return run_job(json!({ "action": "delete-volume", "name": name, "unless-held": true }));
     }
     eprintln!(
         "palisade volume plugin: keeping the data of '{name}'; run 'palisade volume delete {name}' to \
          delete it"
     );
     holders::release(name)
+}
+
+fn run_job(request: Value) -> Result<()> {
+    let action = serde_json::from_value(request).context("invalid option")?;
+    manager::start()?;
+    let ended = job::run(&action)?;
+    ensure!(ended.state == State::Done, job::failure(&ended));
+    Ok(())
 }
 
 fn describe(name: &str) -> Value {

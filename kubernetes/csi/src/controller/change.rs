@@ -24,7 +24,12 @@ pub fn delete(catalog: &Catalog, kind: Kind, id: &str) -> Result<()> {
 
 pub fn remove(volume: &Owned) -> Result<()> {
     let on = volume.entry.nodes.iter().map(field).collect::<Result<_>>()?;
-    manager::run(&Action::DeleteVolume { name: field(volume.id())?, on, id: Some(field(&volume.entry.id)?) })
+    manager::run(&Action::DeleteVolume {
+        name: field(volume.id())?,
+        on,
+        id: Some(field(&volume.entry.id)?),
+        unless_held: false,
+    })
 }
 
 pub fn expand(volume: &mut Owned, range: CapacityRange) -> Result<()> {

@@ -93,6 +93,7 @@ impl Order<'_> {
     fn create(&self, bytes: i64, prefer: Option<String>) -> Result<()> {
         let Self { access, parameters, .. } = self;
         manager::run(&Action::CreateVolume {
+            for_containers: false,
             name: field(self.id)?,
             size: Some(change::size(bytes)?),
             on: Vec::new(),

@@ -90,6 +90,9 @@ pub struct Args {
     /// If some nodes are down, create the volume on the others, and add those nodes when they return; the name must be new
     #[arg(long)]
     pub allow_degraded: bool,
+    /// Let the plugin for container engines delete the volume when the last engine removes it; the name must be new
+    #[arg(long, hide_short_help = true)]
+    for_containers: bool,
     #[command(flatten)]
     pub platform: platform::Options,
     /// On the nodes that were not chosen.
@@ -101,8 +104,6 @@ pub struct Args {
     /// The nodes that are down, and were taken out of `on` and `tiebreaker`.
     #[arg(skip)]
     late: Vec<Newcomer>,
-    #[arg(skip)]
-    for_containers: bool,
     #[arg(skip)]
     pub uses_tls: bool,
     /// Among several pools, a node chooses the one that gives the disk one of these paths.
@@ -143,11 +144,6 @@ impl Args {
             uses_tls: false,
             like: Vec::new(),
         }
-    }
-
-    /// The same with a file system, for a container engine.
-    pub fn for_containers(self, kind: Option<String>) -> Self {
-        Self { mkfs: kind.or_else(|| Some("ext4".to_owned())), for_containers: true, ..self }
     }
 
     pub fn nodes(&self) -> BTreeSet<String> {
@@ -445,6 +441,7 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     let addresses = reasons.ok(addresses).unwrap_or_default();
     let mut taken = args.taken.clone();
     taken.add(facts.iter().map(|(_, facts)| facts));
+    taken.share(&args.nodes(), &args.late.iter().map(|late| late.host.clone()).collect());
     // So that any member of the group can get any volume later.
     for other in catalog::known()
         .iter()
