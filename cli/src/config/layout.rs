@@ -23,8 +23,13 @@ const STEP: u64 = 1 << 20;
 pub const HEADER: &str = "# Made by 'palisade volume";
 
 /// The line in the file of a volume that a container engine created.
-pub const CONTAINER_MARK: &str =
+const CONTAINER_MARK: &str =
     "# Created by a container engine, which may delete it. Remove this line to prevent that.";
+
+/// Whether a file allows a container engine to delete its volume.
+pub fn is_for_containers(text: &str) -> bool {
+    text.lines().any(|line| line == CONTAINER_MARK)
+}
 
 /// How the line begins that tells a volume from all others of its name. See [`crate::node::leftover`].
 pub const IDENTITY_MARK: &str = "# Identity: ";

@@ -42,6 +42,7 @@ use std::io::IsTerminal;
 
 use crate::errors;
 use crate::journal::{self, notice};
+use crate::remote::catalog;
 use crate::remote::dry_run;
 
 /// Fails for each name that is a known node's, but with another case, or with or without its domain. It would count as a second
@@ -62,8 +63,9 @@ fn check_spelling<'n>(
         .check()
 }
 
-/// Asks for a name once more, which nobody types by mistake.
-fn confirmed(question: &str, name: &str) -> bool {
+/// Asks for a word, which nobody types by mistake. The answer does not hold for a new volume that takes the name of one of
+/// `volumes` meanwhile.
+fn confirmed(question: &str, word: &str, volumes: &[&str]) -> bool {
     if journal::is_unattended() || dry_run::is_enabled() {
         return true;
     }
@@ -71,9 +73,18 @@ fn confirmed(question: &str, name: &str) -> bool {
         notice("Standard input is not a terminal; use --yes to confirm.");
         return false;
     }
+    let ids = || -> BTreeSet<(String, String)> {
+        let all = catalog::current().unwrap_or_default().into_iter();
+        all.filter(|one| volumes.contains(&one.name.as_str())).map(|one| (one.name, one.id)).collect()
+    };
+    let (before, mut line) = (ids(), String::new());
     eprint!("{question}: ");
-    let mut line = String::new();
-    std::io::stdin().read_line(&mut line).is_ok() && line.trim() == name
+    if std::io::stdin().read_line(&mut line).is_err() || line.trim() != word {
+        return false;
+    }
+    let new = &ids() - &before;
+    new.iter().for_each(|(name, _)| notice(&format!("Another volume named '{name}' was created meanwhile.")));
+    new.is_empty()
 }
 
 #[cfg(test)]

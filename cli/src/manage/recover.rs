@@ -23,10 +23,13 @@ use crate::node::backup::recover::BEGUN;
 use crate::node::backup::repository::{self, Repository};
 use crate::node::backup::runtime_dir;
 use crate::node::cluster::corosync::Conf;
-use crate::node::inventory;
+use crate::node::message::Task;
 use crate::node::restore::record;
 use crate::node::service::files::File;
+use crate::node::transport::CONNECT_TIMEOUT;
+use crate::node::{self, inventory};
 use crate::output::print;
+use crate::remote::nodes::Node;
 use crate::remote::{dry_run, operation};
 use crate::storage;
 
@@ -130,6 +133,11 @@ pub fn run(args: &Args) -> Result<Finished> {
     executor.check(&steps)?;
     executor.run(&steps)?;
     BEGUN.remove(name)?;
+    // One of them may have begun it. If that one is down, it asks for the command again, which changes nothing.
+    for host in wanted.volumes.values().flat_map(|volume| &volume.nodes).filter(|host| !is_local(host)) {
+        let task = Task::Backups(node::backup::Task::EndRecovery { name: name.clone() });
+        let _ = Node::connect(host, CONNECT_TIMEOUT).and_then(|node| node.request::<()>(&task));
+    }
     println!("{name}: recovered from {}", backup.describe());
     Ok(finished)
 }

@@ -165,6 +165,9 @@ pub struct Pending {
     /// The IDs of the overlapping changes that its command knew of.
     #[serde(default)]
     pub follows: BTreeSet<String>,
+    /// The line `# Identity:` of its volume. A node that has another volume of that name skips the change.
+    #[serde(default)]
+    pub identity: Option<String>,
     /// The nodes that deliver it.
     #[serde(skip)]
     pub participants: BTreeSet<String>,
@@ -191,6 +194,7 @@ impl Pending {
             errors: BTreeMap::new(),
             reverts: None,
             follows: BTreeSet::new(),
+            identity: None,
             participants: BTreeSet::new(),
             recorded_on: BTreeSet::new(),
             is_out_of_step: false,

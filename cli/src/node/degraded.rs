@@ -12,6 +12,9 @@ use crate::config::network::Network;
 pub struct Join {
     pub volume: String,
     pub newcomer: Newcomer,
+    /// As [`Pending::identity`], which is read from files that do not exist yet.
+    #[serde(default)]
+    pub identity: Option<String>,
 }
 
 impl Join {

@@ -18,7 +18,7 @@ use super::service::{self, in_cluster};
 use super::snapshot::schedule;
 use super::state::{is_in_use, volume_bytes};
 use super::{backup, holders, intent, inventory, leftover, options, tool};
-use crate::config::layout::{CONTAINER_MARK, Layout, Member};
+use crate::config::layout::{Layout, Member, is_for_containers};
 use crate::config::{self, edit, is_local};
 use crate::example::params::Address;
 use crate::storage::{self, Disk};
@@ -94,7 +94,7 @@ fn cib() -> Result<Option<Cib>> {
 /// What the file and the CIB say. Fails if no definition can describe that.
 fn configured(name: &str, text: &str, cib: Option<&Cib>) -> Result<(Layout, Found)> {
     ensure!(edit::is_generated(text) && edit::is_first(name, text), "it was written by hand");
-    ensure!(!text.contains(CONTAINER_MARK) && !holders::is_held(name), "it belongs to a container engine");
+    ensure!(!is_for_containers(&text) && !holders::is_held(name), "it belongs to a container engine");
     let layout = edit::read(name, text)?;
     let hosts = |has_disk: bool, is_async: bool| {
         let members = layout

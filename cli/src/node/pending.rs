@@ -137,6 +137,8 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
     // At boot, a pool may be mounted later than this runs.
     change.action.volume().map(tasks::check_pool).transpose()?;
     let remark = match &change.action {
+        // A record from a backup has changes for volumes that are long gone.
+        _ if is_for_namesake(change) => None,
         // A later volume of this name must not inherit them.
         Action::Snapshots { volume, .. }
         | Action::Backups { volume, .. }
@@ -186,6 +188,12 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
     Ok(remark)
 }
 
+fn is_for_namesake(Pending { action, identity, .. }: &Pending) -> bool {
+    let is_other =
+        |name| tasks::file(name).is_ok_and(|(_, text)| edit::is_namesake(name, &text, identity.as_deref()));
+    action.volume().is_some_and(is_other)
+}
+
 /// Whether this node was creating the volume with these words, and had not come as far as any data. It may have no file yet.
 fn is_only_begun(volume: &str, words: &[String]) -> Result<bool> {
     Ok(intent::read(volume)?.is_some_and(|begun| {
@@ -207,7 +215,7 @@ fn checked_file(volume: &str, expected: &[&Vec<String>]) -> Result<Option<String
     let (path, text) = tasks::file(volume)?;
     if !expected.contains(&&edit::words(volume, &text)?) {
         bail!(
-            "{} was changed on this node only; make the change by hand, then run 'palisade node forget {} --volume {volume}'",
+            "{} is not the file that this change was made for; make the change by hand if it is still wanted, then run 'palisade node forget {} --volume {volume}'",
             path.display(),
             palisade_os::hostname()
         );

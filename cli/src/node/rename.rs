@@ -86,7 +86,7 @@ pub fn apply(Rename { volume: name, new, before, disks }: &Rename) -> Result<()>
     if !has_words(new) {
         ensure!(
             has_words(name),
-            "'{name}' was changed on this node only; rename it by hand, then run 'palisade node forget {} --volume {name}'",
+            "the file of '{name}' is not the one that this change was made for; rename it by hand if that is still wanted, then run 'palisade node forget {} --volume {name}'",
             palisade_os::hostname()
         );
         check_name_is_free(new)?;

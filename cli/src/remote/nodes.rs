@@ -329,6 +329,13 @@ impl Nodes {
         self.ask(|_| Some(task.clone())).into_iter().filter_map(|answer| reasons.ok(answer)).collect()
     }
 
+    /// The text of a volume's resource file, on each node that can read one.
+    pub fn files(&self, name: &str) -> BTreeMap<String, String> {
+        let task = Task::ReadConfig { name: name.to_owned() };
+        let files = self.survey::<(String, String)>(&task, &mut Errors::default());
+        files.into_iter().map(|(node, (_, text))| (node, text)).collect()
+    }
+
     /// Sends one task to all at once, and returns each node's answer or error.
     pub fn results<T: DeserializeOwned + Send>(&self, task: &Task) -> Vec<(String, Result<T>)> {
         let answers =

@@ -146,7 +146,7 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     write(&format!("version = 1\n{}", ["three", "four"].map(volume).concat()));
     let kill = "until grep -qF '[2/' /tmp/said; do kill -0 $! || exit; done; kill -STOP $!";
     let killed = "systemctl stop palisade-manager; kill -KILL $!";
-    succeeds(&lab, "dave", &format!("{APPLY} >/tmp/said 2>&1 & {kill}; {killed}"));
+    succeeds(&lab, "dave", &format!(": >/tmp/said; {APPLY} >/tmp/said 2>&1 & {kill}; {killed}"));
     shows(&lab, "charlie", "palisade manager status", "port 7787");
     let later = format!("echo \"version = 1\n{}\" | palisade config apply -", volume("four"));
     shows(&lab, "charlie", &format!("{later} --dry-run 2>&1"), "is not finished, so this plan may change");
@@ -160,7 +160,9 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(&lab, "alice", "rm /var/lib/palisade/backups/recoveries/web.json");
     interrupt(&lab, "alice", &recover, "[1/");
     shows(&lab, "alice", "palisade explain", "palisade backup recover web");
-    succeeds(&lab, "alice", &recover);
+    let notes = "/var/lib/palisade/backups/recoveries";
+    succeeds(&lab, "alice", &format!("tar cP {notes} | ssh bob tar xP && {recover}"));
+    assert_eq!(succeeds(&lab, "bob", &format!("ls {notes}")), "");
     assert_eq!(succeeds(&lab, "bob", checksum), data);
     succeeds(&lab, "dave", "systemctl start palisade-manager");
     assert!(succeeds(&lab, "bob", "palisade export").contains("[volumes.web.snapshots]"));

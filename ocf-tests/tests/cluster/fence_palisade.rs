@@ -149,7 +149,7 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
                  crm ra info stonith:fence_palisade && echo action=monitor | fence_palisade";
     succeeds(&lab, "bob", tools);
     fails(&lab, "bob", "fence_palisade -o off -n mallory", &["not a node of this cluster"]);
-    fails(&lab, "bob", "palisade volume create pair --size 8M --on alice,bob", &["add --tiebreaker"]);
+    fails(&lab, "bob", "palisade volume create pair --size 8M --on alice,bob", &["it needs a third"]);
     query(&lab, "insert into numbers values (0, 1)");
 
     // The writer is frozen with its node, and writes as soon as it thaws. Corosync's network stays cut, or the node would

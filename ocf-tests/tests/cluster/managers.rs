@@ -202,6 +202,43 @@ fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
 }
 
 #[test]
+fn a_restored_change_is_not_for_a_namesake() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    let everywhere = |line: &str| NODES[..3].iter().for_each(|node| drop(succeeds(&lab, node, line)));
+    let (stop, start) = ("systemctl stop palisade-manager", "systemctl start palisade-manager");
+    let backup = format!("{stop} && tar cPf /root/old.tar /var/lib/palisade/manager && {start}");
+    succeeds(&lab, "alice", &format!("{CREATE} && {SHORT_TIMEOUTS}"));
+    succeeds(&lab, "bob", &format!("{backup} && sync"));
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "alice", "palisade drbdadm status web", "bob connection:Connecting");
+    let mail = "palisade volume create mail --size 4M --on";
+    succeeds(&lab, "alice", &format!("{mail} alice,bob --allow-degraded"));
+    succeeds(&lab, "alice", &format!("palisade volume delete web --yes && {backup}"));
+    succeeds(&lab, "charlie", &backup);
+    power_on(&lab, "bob");
+    shows(&lab, "alice", "palisade status --json", "\"pending\": []");
+    succeeds(
+        &lab,
+        "alice",
+        &format!("{CREATE} && palisade volume delete mail --yes && {mail} alice,charlie"),
+    );
+    everywhere(stop);
+    everywhere("tar xPf /root/old.tar && rm -f /var/lib/palisade/applied");
+    everywhere(start);
+    shows(&lab, "alice", "palisade node catch-up; palisade status --json", "\"pending\": []");
+    succeeds(&lab, "bob", "palisade volume grow web 20M && test ! -e /etc/drbd.d/mail.res");
+
+    // Neither is the answer to a prompt.
+    let asked = "until grep -q Type /root/screen; do sleep 0.1; done";
+    let renew = format!("palisade volume delete mail --yes && {mail} alice,charlie");
+    let answer = format!("({asked}; {renew}) >/dev/null; echo mail");
+    let prompt = "script -qefc 'palisade volume delete mail' /root/screen >&2";
+    fails(&lab, "alice", &format!("({answer}) | {prompt}"), &["was created meanwhile"]);
+    succeeds(&lab, "charlie", "test -e /var/lib/volumes/mail");
+}
+
+#[test]
 fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(2);
@@ -217,11 +254,16 @@ fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
         });
         succeeds(&lab, "bob", "palisade volume set web ko-count=5");
     });
+    for node in ["alice", "bob"] {
+        let create = format!("palisade volume create of-{node} --size 4M --on alice,bob --allow-degraded");
+        succeeds(&lab, node, &create);
+    }
     lab.order("heal", &[]).unwrap();
     shows(&lab, "bob", "cat /etc/drbd.d/mail.res", "ko-count 4;");
     shows(&lab, "bob", "palisade status", "palisade manager resolve web");
     fails(&lab, "alice", "palisade volume delete web --yes", &["conflicts with"]);
     succeeds(&lab, "alice", "palisade manager resolve web --keep bob");
+    shows(&lab, "alice", "palisade status --json", "\"pending\": []");
     healthy(&lab, "alice");
     let file = succeeds(&lab, "alice", FILE);
     assert!(

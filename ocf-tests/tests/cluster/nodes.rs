@@ -223,7 +223,11 @@ fn members_of_a_cluster_are_reinstalled_and_retired() {
     succeeds(&lab, "alice", "palisade node replace bob");
     healthy(&lab, "bob");
 
-    succeeds(&lab, "alice", "palisade service move disk bob && palisade node replace bob dave");
+    let replace = "palisade node replace bob dave";
+    succeeds(&lab, "alice", "palisade service move disk bob && ssh dave systemctl mask --runtime corosync");
+    fails(&lab, "alice", replace, &["dave: "]);
+    shows(&lab, "charlie", "palisade status", &format!("repeat '{replace}'"));
+    succeeds(&lab, "alice", &format!("ssh dave systemctl unmask --runtime corosync && {replace}"));
     assert_eq!(
         shell(&lab, "bob", "ls /var/lib/volumes /etc/drbd.d/* /etc/corosync/corosync.conf | grep -v :").out,
         ""

@@ -140,7 +140,7 @@ fn a_node_that_was_down_catches_up() {
         &lab,
         "alice",
         "palisade status",
-        "failed: bob: /etc/drbd.d/edited.res was changed on this node only",
+        "failed: bob: /etc/drbd.d/edited.res is not the file that this change was made for",
     );
     fails(&lab, "alice", "palisade node forget bob --volume web", &["no change of 'web' is pending"]);
     shows(&lab, "alice", "palisade status", "palisade node forget bob --volume edited");

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{NODES, servers, shell, shows, until};
+use crate::servers::{NODES, job_of, servers, shell, shows, until};
 use palisade_ocf_tests::{Lab, Turn};
 
 const THREE: &str = "--size 8M --on alice,bob --tiebreaker charlie";
@@ -544,6 +544,28 @@ fn containers(site: &PoolServers) {
     assert_eq!([site.files("plain"), site.files("data")], before);
     prune("bob");
     assert_eq!([site.files("plain"), site.files("data")], [before[0].clone(), Vec::new()]);
+
+    let create = "podman volume create --driver palisade -o size=8M";
+    site.run("bob", &format!("{create} -o on=alice,charlie far 2>&1 | grep 'could not use'"));
+    site.run("alice", &format!("{create} -o on=alice,bob data"));
+    // The engine gives up on a removal, and then uses the volume again.
+    let call = |name: &str| {
+        let socket = "--unix-socket /run/docker/plugins/palisade.sock";
+        format!(r#"curl -s {socket} http://localhost/VolumeDriver.{name} -d '{{"Name": "data", "ID": "x"}}'"#)
+    };
+    let signal = |name: &str| format!("systemctl kill --kill-whom=main -s {name} palisade-manager");
+    site.run("alice", &format!("{} && ! {} -m 2", signal("STOP"), call("Remove")));
+    let mounted = site.run("alice", &format!("{}; {}", call("Mount"), signal("CONT")));
+    assert!(mounted.contains("may still be being removed"), "{mounted}");
+    until("the removal", || site.files("data").is_empty());
+
+    site.run(
+        "alice",
+        &format!("palisade job wait {} && podman volume reload", job_of(&site.0, "alice", "delete")),
+    );
+    site.run("alice", &format!("{create} -o on=alice,bob guarded"));
+    site.run("bob", "sed -i '/Created by a container/d' /etc/drbd.d/guarded.res");
+    site.run("alice", "podman volume rm guarded && test -e /var/lib/volumes/guarded");
 }
 
 fn certificates(site: &PoolServers) {

@@ -111,6 +111,11 @@ pub fn identity<'t>(name: &str, text: &'t str) -> Option<&'t str> {
     marked.filter(|_| is_first(name, text))
 }
 
+/// Whether a file states another identity than the expected one.
+pub fn is_namesake(name: &str, text: &str, expected: Option<&str>) -> bool {
+    identity(name, text).zip(expected).is_some_and(|(found, expected)| found != expected)
+}
+
 /// Whether a resource is the first of its file. The comments at the top vouch only for that one.
 pub fn is_first(name: &str, text: &str) -> bool {
     tokens(text).get(1).is_some_and(|(word, _)| word == name)

@@ -66,7 +66,10 @@ fn without_resources(cause: &str) -> Finding {
     if manager::known_members().len() > 1 && manager::peek(&call::known_volumes()).is_ok_and(is_spare) {
         return Finding::good(AREA, "", "this member of the group has no volume.");
     }
-    Finding::error(AREA, "", cause).remedy(CREATE)
+    // A removed node has discarded its record, and is a group of one.
+    let was_member = manager::is_set_up() && manager::known_members().len() == 1;
+    let rejoin = "if this node was removed or replaced, run 'palisade node add' on a member; otherwise 'palisade volume create'";
+    Finding::error(AREA, "", cause).remedy(if was_member { rejoin } else { CREATE })
 }
 
 fn count(resources: usize) -> String {

@@ -1,6 +1,7 @@
 //! What Pacemaker's configuration adds to the problems of a resource: a node in maintenance, or one that a peer has fenced.
 //! Also the problems of the cluster itself.
 
+use palisade_api::call;
 use palisade_conf::hostnames_equal;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::cib::{Cib, Location};
@@ -11,7 +12,7 @@ use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem, problem};
 use crate::node::cluster::{self, corosync};
 use crate::node::fence::sentinel;
 use crate::node::service::in_cluster::FENCE_PREFIX;
-use crate::node::tool;
+use crate::node::{manager, tool};
 use crate::output::listed;
 
 const MANAGED: &str =
@@ -112,11 +113,23 @@ pub fn unfinished_cluster(cib: &Cib) -> Option<Problem> {
         cib.switch("stonith-enabled") && !cib::has_watchdog(cib) && cib::primitives(cib).next().is_none();
     (awaits_fencing || cluster::is_first_start(cib)).then(|| {
         let nodes = Vec::from_iter(corosync::Conf::member_names()).join(" ");
-        let text = format!(
-            "The cluster is not set up completely; run 'palisade cluster create {nodes}', with the same options as before."
+        let text = last_addition().map_or_else(
+            || format!("The cluster is not set up completely; run 'palisade cluster create {nodes}', with the same options as before."),
+            |command| format!("This node has not joined the cluster completely; on a member, repeat 'palisade {command}' with its options."),
         );
         problem(Level::Weak, SUBJECT, "cluster is unfinished", text, Vec::new())
     })
+}
+
+/// The last command that has added this node to the cluster since that was created.
+fn last_addition() -> Option<String> {
+    let history = manager::peek(&call::history()).ok()?;
+    let adds_it = |command: &String| {
+        let verbs = ["cluster add ", "node add ", "node replace "];
+        verbs.iter().any(|verb| command.starts_with(verb)) && command.rsplit(' ').next().is_some_and(is_local)
+    };
+    let latest_first = history.into_iter().rev().map(|operation| operation.command);
+    latest_first.take_while(|command| command != "cluster create").find(adds_it)
 }
 
 /// This node, if an upgrade has put it in maintenance.

@@ -121,7 +121,10 @@ fn apply(args: &Args) -> Result<()> {
         let may_ask = args.confirm.is_empty() && std::io::stdin().is_terminal();
         ensure!(may_ask, "nothing was changed; to remove what is marked with '-', use --confirm {names}");
         let question = format!("This removes what is marked with '-'. Type '{names}' to confirm");
-        ensure!(confirmed(&question, &names), "aborted; nothing was changed");
+        ensure!(
+            confirmed(&question, &names, &Vec::from_iter(losers.iter().copied())),
+            "aborted; nothing was changed"
+        );
         let now = plan(&wanted, &args.observe(&wanted)?, extras)?;
         ensure!(now.steps == planned.steps, "the cluster has changed meanwhile; repeat the command");
     }

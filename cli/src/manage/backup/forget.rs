@@ -49,7 +49,7 @@ pub fn run(args: &Args) -> Result<()> {
     let described: Vec<String> = chosen.iter().map(Backup::describe).collect();
     dry_run::stop(|| described.iter().map(|backup| format!("{name}: would delete {backup}")))?;
     let question = format!("This deletes {}. Type the volume name to confirm", described.join(", "));
-    if !args.yes && !confirmed(&question, name) {
+    if !args.yes && !confirmed(&question, name, &[name]) {
         bail!("aborted; nothing was changed");
     }
     let result =

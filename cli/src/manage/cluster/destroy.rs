@@ -82,7 +82,7 @@ pub fn run(args: &Args) -> Result<()> {
         );
     }
     let question = format!("This removes the cluster from {}. Type its name to confirm", listed(&members));
-    if !args.yes && !confirmed(&question, name) {
+    if !args.yes && !confirmed(&question, name, &[]) {
         bail!("aborted; nothing was removed");
     }
     dry_run::stop(|| facts.iter().map(|(node, _)| format!("{node}: would stop and leave cluster '{name}'")))?;

@@ -25,7 +25,10 @@ pub fn run(args: &Args) -> Result<()> {
     let question = format!(
         "If {lost} are only cut off, both sides can then change the same volumes. Type 'recover' to confirm"
     );
-    ensure!(group.writable || args.yes || confirmed(&question, "recover"), "aborted; nothing was changed");
+    ensure!(
+        group.writable || args.yes || confirmed(&question, "recover", &[]),
+        "aborted; nothing was changed"
+    );
     if (args.yes || !group.writable) && manager::send(&call::recover())? {
         println!("The managers continue in a new epoch.");
         notice("Use 'palisade node replace' or 'palisade node remove' for each lost node.");

@@ -48,8 +48,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let nodes = Nodes::connect(&names, &holder)?;
     leftovers::check(&nodes, name)?;
     let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();
-    let files = nodes.survey::<(String, String)>(&read, &mut Errors::default());
-    let files: BTreeMap<String, String> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();
+    let files = nodes.files(name);
     let text = files.get(keep).with_context(|| {
         format!("{keep} does not have '{name}'; keep another node, then delete the volume if you want to")
     })?;
@@ -96,10 +95,14 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
         };
         resolutions.push((action, targets, old));
     }
+    let outsiders = || files.keys().filter(|node| layout.member(node).is_none());
     dry_run::stop(|| {
         let lines =
             resolutions.iter().map(|(action, _, old)| describe(name, keep, action, old, &files, &replicas));
-        lines.flatten().collect::<Vec<_>>()
+        lines
+            .flatten()
+            .chain(outsiders().map(|node| format!("{node}: would no longer be a node of '{name}'")))
+            .collect::<Vec<_>>()
     })?;
     nodes.claim_unchecked(Some(name), &parties)?;
     for (action, targets, old) in resolutions {
@@ -118,7 +121,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
             "{node} has deleted its copy; restore it with 'palisade volume add-replica {name} {node}'"
         ));
     }
-    for node in files.keys().filter(|node| layout.member(node).is_none()) {
+    for node in outsiders() {
         notice(&format!(
             "{node} is not a node of '{name}' in these settings, and no longer receives its writes; to change that, \
              see 'palisade volume add-replica --help'"

@@ -36,6 +36,11 @@ pub fn run(args: &Args) -> Result<()> {
     for mut change in changes {
         pending::withdraw(&site.nodes, &mut change, node)?;
         println!("{node}: discarded: {}", change.summary);
+        if let Action::Delete { volume, .. } = &change.action {
+            notice(&format!(
+                "The other nodes have deleted '{volume}'. To use a copy that {node} keeps, run 'palisade drbdadm primary --force {volume}' there, and then 'palisade volume add-replica {volume} NODE' for each of them."
+            ));
+        }
         if let Action::Update(update) = &change.action
             && let [Edit::Size(bytes)] = update.edits[..]
         {

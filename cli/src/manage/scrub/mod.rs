@@ -212,7 +212,7 @@ fn resolve(target: &str, keep: &str, yes: bool) -> Result<()> {
         notice(&format!(
             "This overwrites up to {size} of {target} on the other nodes with the data on {keep}."
         ));
-        if !confirmed("Type the name of the node to keep", keep) {
+        if !confirmed("Type the name of the node to keep", keep, &[]) {
             bail!("not confirmed; nothing was changed");
         }
     }

@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow, ensure};
 
 use super::members::{self, Plan, Request};
 use super::{add_replica, list};
-use crate::config::is_local;
+use crate::config::{edit, is_local};
 use crate::errors::Errors;
 use crate::journal::notice;
 use crate::node::action::{Action, Pending};
@@ -92,7 +92,7 @@ pub fn complete(is_up: impl Fn(&str) -> bool) -> Errors {
     due.filter_map(attempt).collect()
 }
 
-fn add(change: &Pending, Join { volume, newcomer }: &Join) -> Result<()> {
+fn add(change: &Pending, Join { volume, newcomer, identity }: &Join) -> Result<()> {
     let host = &newcomer.host;
     if !list::names()?.contains(volume) {
         // The creation is still running, or was interrupted before it began.
@@ -107,7 +107,7 @@ fn add(change: &Pending, Join { volume, newcomer }: &Join) -> Result<()> {
     }
     let (nodes, mut change) = (view.nodes.only(|_| true), change.clone());
     let is_member = view.layout.member(host).is_some() && view.has_volume(host) && !view.is_joining(host);
-    if !is_member {
+    if !is_member && !edit::is_namesake(volume, &view.text, identity.as_deref()) {
         let command = add_replica::command_line(volume, newcomer);
         let request = Request { newcomer: Some(newcomer.clone()), command, ..Request::default() };
         if let Err(why) = Plan::new(view, &request).and_then(members::execute) {

@@ -10,7 +10,7 @@ use palisade_conf::hostnames_equal;
 use palisade_record::operation::Outcome;
 
 use super::{check_no_service, check_unused, degraded, stale_disk};
-use crate::config::layout::Layout;
+use crate::config::layout::{Layout, is_for_containers};
 use crate::config::{edit, is_local, load_layout};
 use crate::errors::Errors;
 use crate::journal::notice;
@@ -47,7 +47,7 @@ pub struct Args {
     /// Refuse unless the volume has this ID, as the API lists it, and its pools are mounted
     #[arg(long)]
     pub id: Option<String>,
-    /// Keep the volume if a container engine on another node references it, and drop only this node's reference
+    /// For the plugin of a container engine: if another node references the volume, drop only this node's reference
     #[arg(long, hide_short_help = true)]
     pub unless_held: bool,
 }
@@ -94,7 +94,7 @@ pub fn run(args: &Args) -> Result<()> {
     let narrow_scope = (!args.yes).then(|| narrow_scope(args, &known)).flatten();
     let (is_local_only, scope) = (narrow_scope.is_some(), narrow_scope.as_deref().unwrap_or("on all nodes"));
     let question = format!("This destroys all data in '{name}' {scope}. Type the volume name to confirm");
-    if !args.yes && !confirmed(&question, name) {
+    if !args.yes && !confirmed(&question, name, &[name]) {
         bail!("aborted; nothing was removed");
     }
     let (mut nodes, mut absent) = loop {
@@ -163,12 +163,16 @@ pub fn run(args: &Args) -> Result<()> {
         });
         names.retain(|name| facts.iter().any(|(node, _)| node == name));
     }
-    if let Some((other, _)) =
-        facts.iter().find(|(node, facts)| args.unless_held && facts.is_held && !is_local(node))
-    {
-        notice(&format!("{name}: not deleted: a container engine on {other} still references it"));
-        // Under the locks, so that of two nodes that remove it at once the second deletes it.
-        return holders::release(name);
+    if args.unless_held {
+        ensure!(
+            holders::is_removing(name),
+            "no container engine of this node is removing '{name}'; nothing was removed"
+        );
+        if let Some(reason) = reason_to_keep(&nodes, name, &facts) {
+            notice(&format!("{name}: not deleted: {reason}"));
+            // Under the locks, so that of two nodes that remove it at once the second deletes it.
+            return holders::release(name);
+        }
     }
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
     let layout = layout.or_else(theirs);
@@ -180,9 +184,8 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if let Some((id, layout)) = args.id.as_ref().zip(layout.as_ref()) {
         // This node may lack the file that tells a newer volume from the entry.
-        let (entry, read) = (catalog::find(layout)?, Task::ReadConfig { name: name.clone() });
-        let files = nodes.survey::<(String, String)>(&read, &mut Errors::default());
-        let is_newer = files.iter().any(|(_, (_, text))| entry.contradicts(edit::identity(name, text)));
+        let entry = catalog::find(layout)?;
+        let is_newer = nodes.files(name).values().any(|text| entry.contradicts(edit::identity(name, text)));
         ensure!(entry.id == *id && !is_newer, "'{name}' does not have the ID {id}; nothing was removed");
         // A program would not see the warning about the disk that stays.
         nodes.chosen::<()>(|node| names.contains(node), &Task::CheckPool { name: name.clone() })?;
@@ -237,6 +240,15 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: removed from {names}");
     }
     Ok(())
+}
+
+/// Why a container engine of this node must not delete a volume.
+fn reason_to_keep(nodes: &Nodes, name: &str, facts: &[(String, Facts)]) -> Option<String> {
+    if let Some((node, _)) = facts.iter().find(|(node, facts)| facts.is_held && !is_local(node)) {
+        return Some(format!("a container engine on {node} still references it"));
+    }
+    let (node, _) = nodes.files(name).into_iter().find(|(_, text)| !is_for_containers(text))?;
+    Some(format!("its file on {node} does not allow that"))
 }
 
 /// Fails if `--on` names only some nodes of a volume that is intact. The command would then delete more than was named, or
@@ -391,8 +403,7 @@ pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync)
             path.display()
         ));
     }
-    let read = Task::ReadConfig { name: name.to_owned() };
-    for (node, (_, text)) in nodes.only(is_chosen).survey::<(String, String)>(&read, &mut Errors::default()) {
+    for (node, text) in nodes.only(is_chosen).files(name) {
         if let Some(path) = edit::meta_disk(name, &text, &node) {
             notice(&format!("{node}: {path} has the external metadata of '{name}'; not removing it"));
         }

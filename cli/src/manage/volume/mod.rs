@@ -125,9 +125,7 @@ pub fn run(command: &Command) -> i32 {
 
 /// Fails for a volume that Pacemaker runs a service on.
 fn check_no_service(nodes: &Nodes, name: &str) -> Result<()> {
-    let files =
-        nodes.survey::<(String, String)>(&Task::ReadConfig { name: name.to_owned() }, &mut Errors::default());
-    if files.iter().any(|(_, (_, text))| edit::has_service_options(name, text)) {
+    if nodes.files(name).values().any(|text| edit::has_service_options(name, text)) {
         bail!(
             "cannot delete '{name}' while it belongs to a service; first run 'palisade service delete {name}', which keeps the data"
         );

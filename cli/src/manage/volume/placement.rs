@@ -105,7 +105,7 @@ pub fn check_fenceable<'f>(
             "this cluster uses fence_palisade, which cannot fence '{name}' while {outside} is outside the cluster; run 'palisade node add {outside}'"
         ),
         _ => bail!(
-            "this cluster uses fence_palisade, which cannot fence '{name}' with only two nodes; add --tiebreaker, or a third replica"
+            "this cluster uses fence_palisade, which cannot fence '{name}' with only two nodes; it needs a third, as a replica or a --tiebreaker of 'volume create' or 'add-replica'"
         ),
     }
 }
@@ -115,7 +115,7 @@ fn taken(name: &str, planned: &PlannedDisk) -> anyhow::Error {
     let rest = match &planned.user {
         Some(user) => format!(" as the disk of '{user}'; choose another name or pool"),
         // It may still be a snapshot, or belong to something other than a volume.
-        None => "; choose another name or pool, or rename that disk if nothing uses it".to_owned(),
+        None => "; rename or remove that disk if nothing needs it, or choose another name or pool".to_owned(),
     };
     anyhow!("{name}: {} already exists{rest}", path.display())
 }

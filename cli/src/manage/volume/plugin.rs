@@ -17,15 +17,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use palisade_api::job;
+use palisade_api::{call, job};
 use palisade_record::job::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
 
-use crate::config::layout::{CONTAINER_MARK, check_name};
-use crate::config::load_layout;
+use crate::config::layout::{check_name, is_for_containers};
 use crate::config::size::parse;
+use crate::config::{is_local, load_layout};
 use crate::manage::volume::{DEMOTE_TIMEOUT, create, list};
 use crate::node::intent::interrupted_layout;
 use crate::node::message::for_wire;
@@ -205,6 +205,10 @@ impl Plugin {
             );
         };
         parse(&size)?;
+        ensure!(
+            on.split(',').chain(tiebreaker.as_deref()).any(is_local),
+            "this node could not use the volume; name it in 'on' or 'tiebreaker'"
+        );
         run_job(json!({
             "action": "create-volume", "name": params.name, "size": size, "on": Vec::from_iter(on.split(',')),
             "tiebreaker": tiebreaker, "pool": pool, "mkfs": kind.as_deref().unwrap_or("ext4"), "for-containers": true,
@@ -224,6 +228,7 @@ impl Plugin {
                 Some(other) => bail!("'{name}' is in use on {}", other.name),
             }
         }
+        withdraw_removal(name)?;
         holders::hold(name)?;
         filesystem::mount(name, &mount_point(name).to_string_lossy())?;
         let noted = fs::create_dir_all(&user).with_context(|| format!("cannot create {}", user.display()));
@@ -245,10 +250,11 @@ impl Plugin {
 fn remove(name: &str) -> Result<()> {
     // An interrupted removal may have left only its note.
     let is_ours = match tasks::file(name) {
-        Ok((_, text)) => text.lines().any(|line| line == CONTAINER_MARK),
+        Ok((_, text)) => is_for_containers(&text),
         Err(_) => interrupted_layout(name).is_some(),
     };
     if is_ours && holders::is_held(name) {
+        holders::set_removing(name, true)?;
         return run_job(json!({ "action": "delete-volume", "name": name, "unless-held": true }));
     }
     eprintln!(
@@ -256,6 +262,22 @@ fn remove(name: &str) -> Result<()> {
          delete it"
     );
     holders::release(name)
+}
+
+/// An engine that has timed out believes that it still has the volume, but its job may yet run.
+fn withdraw_removal(name: &str) -> Result<()> {
+    if !holders::is_removing(name) {
+        return Ok(());
+    }
+    // First, so that a job which the list lacks finds nothing to do.
+    holders::set_removing(name, false)?;
+    let is_idle = manager::peek(&call::known_jobs())
+        .is_ok_and(|jobs| jobs.iter().all(|job| !job.volumes.contains(name)));
+    if !is_idle {
+        holders::set_removing(name, true)?;
+        bail!("'{name}' may still be being removed; see 'palisade job list'");
+    }
+    Ok(())
 }
 
 fn run_job(request: Value) -> Result<()> {

@@ -176,7 +176,7 @@ fn confirm_loss(args: &Args, view: &View, state: &ResourceStatus, serving: Optio
     });
     ensure!(args.force, "nothing was changed; to accept this loss, use --force");
     ensure!(
-        args.yes || confirmed(&format!("Type '{name}' to promote {node}"), name),
+        args.yes || confirmed(&format!("Type '{name}' to promote {node}"), name, &[name]),
         "not confirmed; nothing was changed"
     );
     Ok(())

@@ -145,6 +145,10 @@ pub enum Task {
         name: String,
         prune: bool,
     },
+    /// Forgets a recovery that another node has finished.
+    EndRecovery {
+        name: String,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -242,6 +246,7 @@ impl Held {
             }
             Task::AwaitRepair => to_value(self.await_repair()?),
             Task::Record { name, record } => to_value(record::update(&name, record)?),
+            Task::EndRecovery { name } => to_value(recover::BEGUN.remove(&name)?),
             Task::Expire { name, prune } => to_value(expire::expire(&name, prune)?),
         }?)
     }

@@ -18,6 +18,7 @@ use palisade_record::volume as entry;
 use super::enrol::Parties;
 use super::leftovers;
 use super::nodes::{Nodes, Unreachable};
+use crate::config::edit;
 use crate::errors::Errors;
 use crate::node::action::{Action, Pending};
 use crate::node::message::Task;
@@ -41,6 +42,7 @@ pub fn store_instead(
     nodes.claim(action.volume(), &Parties { others: targets.clone(), ..Parties::default() })?;
     let (home, operation) = nodes.operation().home()?;
     let mut change = Pending::new(palisade_os::random_hex()?, summary, action, targets);
+    change.identity = change.action.volume().and_then(|name| common_identity(nodes, name));
     // A node that gets the new one first then refuses the old one from an outdated copy.
     change.reverts = old.first().map(|old| old.id.clone());
     old.iter_mut().for_each(|old| old.nodes.clear());
@@ -73,6 +75,13 @@ pub fn store_instead(
     }))?;
     old.retain(|old| !old.recorded_on.contains(&home.name));
     save(nodes, &old).map(|()| change)
+}
+
+/// `None` unless all nodes that have a volume of this name agree.
+fn common_identity(nodes: &Nodes, name: &str) -> Option<String> {
+    let mut found: BTreeSet<_> =
+        nodes.files(name).values().map(|text| edit::identity(name, text).map(str::to_owned)).collect();
+    found.pop_first().filter(|_| found.is_empty())?
 }
 
 /// Applies a change on the `targets` that are up, and keeps it for the others.

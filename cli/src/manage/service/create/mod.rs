@@ -269,6 +269,8 @@ fn report(plan: &Plan, node: &str) {
     let socket = |server| catalogue::socket_directory(server, name);
     let has_secrets = !question.settings.files.is_empty();
     match question.kind {
+        // A recovered database has its users.
+        Kind::Postgresql | Kind::Mariadb if plan.former_owner.is_some() => {}
         Kind::Postgresql => println!(
             "Set a password on {node}:  runuser -u postgres -- psql -h {} -c '\\password'\nThen connect:  psql -h {ip} -U postgres",
             socket("postgresql")

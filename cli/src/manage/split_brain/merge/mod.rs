@@ -107,7 +107,7 @@ fn start(cluster: &Cluster, args: &Args) -> Result<()> {
     let job = job::new(cluster, &plan)?;
     println!("{} receives the result; all other nodes become Secondary.", job.target());
     ensure!(
-        args.yes || confirmed(&format!("Type '{name}' to merge"), name),
+        args.yes || confirmed(&format!("Type '{name}' to merge"), name, &[name]),
         "not confirmed; nothing was changed"
     );
     let mut job = job::prepare(cluster, &plan, job, args.no_copy).map_err(|why| {

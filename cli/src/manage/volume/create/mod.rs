@@ -267,7 +267,13 @@ fn create(args: &Args) -> Result<()> {
     claim(&nodes, &plan)?;
     placed::release_others(&nodes);
     // First, so that no interruption leaves a volume that lacks a node for good.
-    let joins = args.late.iter().map(|late| Join { volume: args.name.clone(), newcomer: late.clone() });
+    let identity = catalog::entry(&plan.layout).identity;
+    let join = |late: &Newcomer| Join {
+        volume: args.name.clone(),
+        newcomer: late.clone(),
+        identity: identity.clone(),
+    };
+    let joins = args.late.iter().map(join);
     degraded::postpone(&nodes, joins.collect())?;
     let unlock = || {
         placed::release_chosen(&nodes, &plan);

@@ -404,7 +404,9 @@ impl Join {
         let joined = edit::read(&name, &begun.text)?;
         // Other nodes may be adding a volume of the same name there.
         if !view.layout.is_same(&begun.layout) && !view.layout.is_same(&joined) {
-            bail!("{host}: '{name}' is a different volume on that node; refusing to modify it");
+            bail!(
+                "{host}: an interrupted command was adding that node to a different volume named '{name}'; finish it, or remove only what it has left with 'palisade volume delete {name} --on {host}' there"
+            );
         }
         // The released version changed the files one by one.
         if begun.command.is_none() && view.check_agreed().is_err() {
@@ -553,7 +555,7 @@ fn member(
     let mut reasons = Errors::default();
     if facts.volume.is_some() && !has_copy {
         bail!(
-            "{host}: its configuration has another resource '{name}'; remove that one, or copy the current one there"
+            "{host}: its configuration has another resource '{name}'; if that is another volume, run 'palisade volume rename' there, and if it is an old file of this one, replace it with the current one"
         );
     }
     if facts.minors.contains(&layout.minor) && !has_copy {

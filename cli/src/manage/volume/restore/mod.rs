@@ -138,7 +138,7 @@ pub fn confirm(request: &Request<'_>, name: &str, holder: &Holder) -> Result<Vie
     } else {
         format!("This destroys everything written to '{name}' since {kind} '{label}', on all nodes")
     };
-    if !options.yes && !confirmed(&format!("{risk}. Type the volume name to confirm"), name) {
+    if !options.yes && !confirmed(&format!("{risk}. Type the volume name to confirm"), name, &[name]) {
         bail!("aborted; nothing was changed");
     }
     View::lock_as(name, &[], holder)

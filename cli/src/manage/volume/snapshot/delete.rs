@@ -31,7 +31,7 @@ pub fn run(args: &Args) -> Result<()> {
     find_layout(name, &[])?;
     let question =
         format!("This destroys snapshot '{label}' of '{name}' on all nodes. Type the label to confirm");
-    if !args.yes && !confirmed(&question, label) {
+    if !args.yes && !confirmed(&question, label, &[name]) {
         bail!("aborted; nothing was removed");
     }
     let view = View::lock(name, &[], &format!("snapshots delete {name} {label}"))?;
