@@ -61,7 +61,7 @@ actions! {
     /// `palisade volume rename`
     RenameVolume: "volume rename" (name: Name, new: Name) {}
     /// `palisade volume delete`
-    DeleteVolume: "volume delete --yes" (name: Name) { on: Vec<Name>, id: Option<Name>, unless_held: bool }
+    DeleteVolume: "volume delete --yes" (name: Name) { on: Vec<Name>, id: Option<Name>, removed_on: Option<Name> }
     /// `palisade volume attach`
     AttachVolume: "volume attach" (name: Name, node: Name) { network: Option<Text> }
     /// `palisade volume detach`
@@ -161,7 +161,7 @@ impl Action {
             Self::CreateSnapshot { .. }
             | Self::DeleteSnapshot { .. }
             | Self::RenameVolume { .. }
-            | Self::DeleteVolume { unless_held: true, .. }
+            | Self::DeleteVolume { removed_on: Some(_), .. }
             | Self::SetNode { .. } => (Scope::Volumes, Resume::Never),
             Self::StartService { .. }
             | Self::RestartService { .. }

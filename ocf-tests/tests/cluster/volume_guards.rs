@@ -563,6 +563,15 @@ fn containers(site: &PoolServers) {
         "alice",
         &format!("palisade job wait {} && podman volume reload", job_of(&site.0, "alice", "delete")),
     );
+    // Two engines do the same at once.
+    for line in [format!("{create} -o on=alice,bob twice"), "podman volume rm twice".to_owned()] {
+        std::thread::scope(|scope| {
+            scope.spawn(|| site.run("alice", &line));
+            site.run("bob", &line);
+        });
+    }
+    assert!(site.files("twice").is_empty());
+
     site.run("alice", &format!("{create} -o on=alice,bob guarded"));
     site.run("bob", "sed -i '/Created by a container/d' /etc/drbd.d/guarded.res");
     site.run("alice", "podman volume rm guarded && test -e /var/lib/volumes/guarded");

@@ -108,7 +108,7 @@ impl Executor<'_> {
             }),
             Action::Remove(Part::Volume(on)) => {
                 BEGUN.remove(&name)?;
-                delete::run(&delete::Args { name, yes: true, on, id: None, unless_held: false })
+                delete::run(&delete::Args { name, yes: true, on, id: None, removed_on: None })
             }
             Action::Remove(Part::Node(node, _)) => {
                 // Its errors advise --force, which is not that of `apply`.

@@ -47,9 +47,9 @@ pub struct Args {
     /// Refuse unless the volume has this ID, as the API lists it, and its pools are mounted
     #[arg(long)]
     pub id: Option<String>,
-    /// For the plugin of a container engine: if another node references the volume, drop only this node's reference
-    #[arg(long, hide_short_help = true)]
-    pub unless_held: bool,
+    /// For the volume plugin: a container engine on this node has removed the volume; keep it if another node references it
+    #[arg(long, value_name = "NODE", hide_short_help = true)]
+    pub removed_on: Option<String>,
 }
 
 /// The volume as this node knows it.
@@ -138,14 +138,14 @@ pub fn run(args: &Args) -> Result<()> {
         // This node goes last, so the others have been dealt with.
         _ if intent::read(name)?.is_some_and(|record| record.change == Change::Delete) => None,
         // Its creation has not come as far as this node's file, so it has no data.
-        _ if !args.unless_held
+        _ if args.removed_on.is_none()
             && begun.as_ref().is_some_and(|begun| !begun.is_committed)
             && load_layout(name).is_err() =>
         {
             None
         }
         // A container engine there may still have it, and the note of a move may be about another volume.
-        (Some(layout), Some(_)) if !args.unless_held && (noted.is_none() || begun.is_some()) => {
+        (Some(layout), Some(_)) if args.removed_on.is_none() && (noted.is_none() || begun.is_some()) => {
             Some(View::of(&nodes, &absent, layout)?)
         }
         (_, Some((node, reason))) => bail!("{node}: {reason}"),
@@ -163,9 +163,9 @@ pub fn run(args: &Args) -> Result<()> {
         });
         names.retain(|name| facts.iter().any(|(node, _)| node == name));
     }
-    if args.unless_held {
+    if let Some(node) = &args.removed_on {
         ensure!(
-            holders::is_removing(name),
+            is_local(node) && holders::is_removing(name),
             "no container engine of this node is removing '{name}'; nothing was removed"
         );
         if let Some(reason) = reason_to_keep(&nodes, name, &facts) {

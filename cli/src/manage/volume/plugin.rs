@@ -179,9 +179,11 @@ impl Plugin {
 
     /// Makes a volume. One that is there is the same one: each node is told of it.
     fn create(&self, params: &PluginRequest) -> Result<()> {
-        if load_layout(&params.name).is_ok()
-            && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers)
-        {
+        let exists = || {
+            load_layout(&params.name).is_ok()
+                && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers)
+        };
+        if exists() {
             return Ok(());
         }
         let mut given = params.opts.clone().unwrap_or_default();
@@ -213,6 +215,8 @@ impl Plugin {
             "action": "create-volume", "name": params.name, "size": size, "on": Vec::from_iter(on.split(',')),
             "tiebreaker": tiebreaker, "pool": pool, "mkfs": kind.as_deref().unwrap_or("ext4"), "for-containers": true,
         }))
+        // Another node's engine may have been faster.
+        .or_else(|why| if exists() { Ok(()) } else { Err(why) })
     }
 
     fn mount(&self, params: &PluginRequest) -> Result<()> {
@@ -255,7 +259,9 @@ fn remove(name: &str) -> Result<()> {
     };
     if is_ours && holders::is_held(name) {
         holders::set_removing(name, true)?;
-        return run_job(json!({ "action": "delete-volume", "name": name, "unless-held": true }));
+        return run_job(
+            json!({ "action": "delete-volume", "name": name, "removed-on": palisade_os::hostname() }),
+        );
     }
     eprintln!(
         "palisade volume plugin: keeping the data of '{name}'; run 'palisade volume delete {name}' to \

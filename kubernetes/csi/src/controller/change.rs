@@ -28,7 +28,7 @@ pub fn remove(volume: &Owned) -> Result<()> {
         name: field(volume.id())?,
         on,
         id: Some(field(&volume.entry.id)?),
-        unless_held: false,
+        removed_on: None,
     })
 }
 
