@@ -239,6 +239,20 @@ fn a_restored_change_is_not_for_a_namesake() {
 }
 
 #[test]
+fn resolve_finds_a_replica_that_the_kept_file_lacks() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    let (create, file) = ("palisade volume create web --size 4M --on alice,bob", "/etc/drbd.d/web.res");
+    succeeds(
+        &lab,
+        "alice",
+        &format!("{create} && cp {file} /root && palisade volume add-replica web charlie"),
+    );
+    succeeds(&lab, "alice", &format!("cp /root/web.res {file}"));
+    plans(&lab, "alice", "palisade manager resolve web --keep alice", "charlie: would no longer be a node");
+}
+
+#[test]
 fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(2);

@@ -627,6 +627,13 @@ fn the_remains_of_a_move_do_no_harm() {
     site.run("dave", "iptables -F");
     site.volume("grow web 12M");
 
+    // The same note, from an earlier volume of this name.
+    let other = "sed 's/# Identity: /&old/' /root/note >/var/lib/palisade/volumes/web.json";
+    site.run("dave", other);
+    site.refused("volume move web bob dave", "palisade volume delete web --on dave");
+    site.run("dave", "palisade volume delete web --on dave --yes");
+    site.run("bob", "palisade drbdadm status web");
+
     // The note remains if dave is down meanwhile.
     site.run("dave", "cp /root/note /var/lib/palisade/volumes/web.json && palisade volume delete web --yes");
     site.run("dave", "test ! -e /var/lib/palisade/volumes/web.json");

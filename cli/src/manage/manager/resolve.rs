@@ -20,7 +20,7 @@ use crate::node::{pending as stored, snapshot};
 use crate::remote::enrol::Parties;
 use crate::remote::nodes::{Node, Nodes};
 use crate::remote::operation::Holder;
-use crate::remote::{dry_run, leftovers, pending};
+use crate::remote::{catalog, dry_run, leftovers, pending};
 
 /// Give all nodes of a volume the resource, backup settings and snapshot schedule of one
 ///
@@ -45,6 +45,12 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     // This node's file may be the old one, and lack a member.
     let kept = Node::connect(keep, CONNECT_TIMEOUT).and_then(|node| node.request::<(String, String)>(&read));
     names.extend(kept.and_then(|(_, text)| edit::read(name, &text)).iter().flat_map(Layout::hosts));
+    // So may the kept one. A restored record can have nodes that no longer exist.
+    let recorded = catalog::locate(name);
+    if !recorded.is_disjoint(&names) {
+        let others = &recorded - &names;
+        names.extend(others.into_iter().filter(|node| Node::connect(node, CONNECT_TIMEOUT).is_ok()));
+    }
     let nodes = Nodes::connect(&names, &holder)?;
     leftovers::check(&nodes, name)?;
     let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();

@@ -38,7 +38,7 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{node}: discarded: {}", change.summary);
         if let Action::Delete { volume, .. } = &change.action {
             notice(&format!(
-                "The other nodes have deleted '{volume}'. To use a copy that {node} keeps, run 'palisade drbdadm primary --force {volume}' there, and then 'palisade volume add-replica {volume} NODE' for each of them."
+                "The other nodes have deleted '{volume}'. To use a copy that {node} keeps, run 'palisade drbdadm primary --force {volume}' there, and then 'palisade volume add-replica {volume} NODE' for each of them, with --tiebreaker for one without a disk."
             ));
         }
         if let Action::Update(update) = &change.action

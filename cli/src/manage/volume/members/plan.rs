@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_control::Role;
 use palisade_os::clock::unix_millis;
 
@@ -403,9 +403,14 @@ impl Join {
         let name = view.name().to_owned();
         let joined = edit::read(&name, &begun.text)?;
         // Other nodes may be adding a volume of the same name there.
-        if !view.layout.is_same(&begun.layout) && !view.layout.is_same(&joined) {
+        let is_namesake = edit::is_namesake(&name, &begun.text, edit::identity(&name, &view.text));
+        if is_namesake || !view.layout.is_same(&begun.layout) && !view.layout.is_same(&joined) {
+            ensure!(
+                view.layout.member(host).is_none(),
+                "{host}: '{name}' is a different volume on that node; refusing to modify it"
+            );
             bail!(
-                "{host}: an interrupted command was adding that node to a different volume named '{name}'; finish it, or remove only what it has left with 'palisade volume delete {name} --on {host}' there"
+                "{host}: an interrupted command was adding that node to a different volume named '{name}'; if that one is gone, run 'palisade volume delete {name} --on {host}' there, which removes only its remains"
             );
         }
         // The released version changed the files one by one.
