@@ -307,11 +307,6 @@ impl Node {
         }
     }
 
-    /// Whether its disk state can be trusted. Without a roster, a node that has restarted is UpToDate before it meets any peer.
-    pub(crate) fn is_vetted(&self, has_roster: bool) -> bool {
-        has_roster || self.joined
-    }
-
     /// Whether it is meant to have a disk.
     #[must_use]
     pub fn diskful(&self) -> bool {

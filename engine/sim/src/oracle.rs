@@ -95,11 +95,9 @@ impl World {
         self.histories[usize::from(v.0)].complete(id, (req.sector, req.count), self.now, how, held);
         self.counts.0 += 1;
         // A replica may have acknowledged it from a cache that is gone by now.
-        let is_gone = reached.iter().any(|m| self.core(m.idx()).is_none())
-            || !self
-                .nodes
-                .iter()
-                .any(|m| m.disk(v) == DiskState::UpToDate && m.is_vetted(self.is_guaranteed()));
+        let is_current = |m: &Node| m.disk(v) == DiskState::UpToDate && (m.joined || self.is_guaranteed());
+        let is_gone =
+            reached.iter().any(|m| self.core(m.idx()).is_none()) || !self.nodes.iter().any(is_current);
         if is_gone {
             self.lost_a_copy(NodeMask::EMPTY);
         }

@@ -2,7 +2,7 @@
 //! majority could continue without those that have. Until then it has to be read like any other (`tests/it/oracle.rs`).
 
 use crate::drive::Drive;
-use crate::history::{Stale, Version};
+use crate::history::{Stale, Version, request_of};
 use crate::world::{World, node_id};
 use palisade_core::state::State;
 use palisade_core::types::{NodeMask, VolumeNr};
@@ -23,18 +23,22 @@ impl World {
             // With quorum, the nodes that lost power may form a majority with stale ones before the last replica that has
             // everything joins them. A node that sees a Primary does not help them.
             let sees_primary = |s: &State| s.primary_peers().iter().any(|p| nodes[p.idx()].core.is_some());
-            let guards = |m: &usize| {
-                current(*m) && nodes[*m].is_vetted(guaranteed)
-                    || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()))
-            };
+            let guards =
+                |m: &usize| current(*m) || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()));
             let voters = (0..nodes.len()).filter(|m| !learners.has(node_id(*m)));
-            let enough = !quorum || voters.clone().filter(guards).count() * 2 > voters.count();
+            let enough = !quorum || voters.clone().filter(guards).count() * 2 > voters.clone().count();
             // Zeroes have no number: a replica may have them from before.
             history.cache_lost(|sector, stamp| {
                 let has =
                     |d: &Drive| if guaranteed { d.has_kept(sector, stamp) } else { d.has(sector, stamp) };
                 let holds = |m: usize| current(m) && nodes[m].joined && has(nodes[m].drive(v));
-                stamp != 0 && enough && (0..nodes.len()).any(holds)
+                // Without a roster, nodes that have lost power since restart as UpToDate, and may form a majority.
+                let is_back = |m: usize| nodes[m].core.is_some() && nodes[m].joined;
+                let has_lost =
+                    |m: &usize| !is_back(*m) && request_of(stamp) <= nodes[*m].drive(v).lost_power_at;
+                let is_outvoted =
+                    quorum && !guaranteed && voters.clone().filter(has_lost).count() * 2 > nodes.len();
+                stamp != 0 && enough && !is_outvoted && (0..nodes.len()).any(holds)
             });
         }
     }
