@@ -94,7 +94,7 @@ fn cib() -> Result<Option<Cib>> {
 /// What the file and the CIB say. Fails if no definition can describe that.
 fn configured(name: &str, text: &str, cib: Option<&Cib>) -> Result<(Layout, Found)> {
     ensure!(edit::is_generated(text) && edit::is_first(name, text), "it was written by hand");
-    ensure!(!is_for_containers(&text) && !holders::is_held(name), "it belongs to a container engine");
+    ensure!(!is_for_containers(text) && !holders::is_held(name), "it belongs to a container engine");
     let layout = edit::read(name, text)?;
     let hosts = |has_disk: bool, is_async: bool| {
         let members = layout
