@@ -115,7 +115,7 @@ fn taken(name: &str, planned: &PlannedDisk) -> anyhow::Error {
     let rest = match &planned.user {
         Some(user) => format!(" as the disk of '{user}'; choose another name or pool"),
         // It may still be a snapshot, or belong to something other than a volume.
-        None => "; rename or remove that disk if nothing needs it, or choose another name or pool".to_owned(),
+        None => "; choose another name or pool, or rename that disk if nothing uses it".to_owned(),
     };
     anyhow!("{name}: {} already exists{rest}", path.display())
 }
