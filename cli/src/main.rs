@@ -1,35 +1,23 @@
 //! The `palisade` program. It also runs as `drbdadm`, `drbdsetup` or `drbdmeta`, chosen by its name or its first argument,
-//! and as `fence_palisade` and `ocf:palisade:access`. `ARCHITECTURE.md` lists its layers.
+//! and as `fence_palisade` and `ocf:palisade:access`. This crate parses and prints; `ARCHITECTURE.md` lists those that do the work.
+// The standard macros panic on a closed pipe.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
-#[macro_use]
-mod output;
-
-mod cib;
 mod commands;
-mod config;
-mod drbd_tools;
-mod engines;
-mod errors;
-mod example;
+mod fence_agent;
 mod generate;
-mod guard;
 mod help;
-mod inspect;
-mod journal;
-mod manage;
-mod node;
-mod progress;
-mod remote;
-mod serve;
-mod storage;
-mod store;
-mod system;
+mod outcome;
+mod terminal;
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::drbd_tools::{adm, meta, setup};
-use crate::remote::outcome;
+use palisade_commands::service::access;
+use palisade_drbd_tools::{adm, meta, setup};
+use palisade_node::cib;
+
+use crate::terminal::TERMINAL;
 
 /// A tool of this program: its name and what it does with its arguments.
 type Tool = (&'static str, fn(&[String]) -> i32);
@@ -37,6 +25,7 @@ type Tool = (&'static str, fn(&[String]) -> i32);
 const TOOLS: &[Tool] = &[("drbdadm", adm::main), ("drbdsetup", setup::main), ("drbdmeta", meta::main)];
 
 fn main() -> ExitCode {
+    palisade_ui::install(&TERMINAL);
     let mut args = std::env::args_os().map(|a| a.to_string_lossy().into_owned());
     let called = args.next().unwrap_or_default();
     let called = Path::new(&called).file_name().map_or(called.clone(), |n| n.to_string_lossy().into_owned());
@@ -45,10 +34,10 @@ fn main() -> ExitCode {
         return exit(run(&args));
     }
     if called == cib::FENCE_AGENT {
-        return exit(manage::fence_agent::main(&args));
+        return exit(fence_agent::main(&args));
     }
     if called == cib::ACCESS_AGENT {
-        return exit(manage::service::access::main(&args));
+        return exit(access::main(&args));
     }
     generate::complete::answer_shell(commands::describe);
     let named = args.first().and_then(|name| tool(name));
@@ -64,6 +53,6 @@ fn tool(name: &str) -> Option<&'static Tool> {
 }
 
 fn exit(code: i32) -> ExitCode {
-    let code = if code == 0 && output::has_failed() { 1 } else { code };
+    let code = if code == 0 && TERMINAL.has_failed() { 1 } else { code };
     ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
 }

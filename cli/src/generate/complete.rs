@@ -9,17 +9,17 @@ use clap::{Arg, Command};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
 use palisade_api::call;
+use palisade_inspect::host;
+use palisade_node::manager;
+use palisade_node::overview::Overview;
+use palisade_node::service::in_cluster::Service;
+use palisade_node::snapshot::Task;
+use palisade_remote::catalog;
+use palisade_remote::nodes::Node;
+use palisade_volume::storage::snapshots::Snapshot;
 
 use super::describe;
 use crate::help;
-use crate::inspect::host;
-use crate::node::manager;
-use crate::node::overview::Overview;
-use crate::node::service::in_cluster::Service;
-use crate::node::snapshot::Task;
-use crate::remote::catalog;
-use crate::remote::nodes::Node;
-use crate::storage::snapshots::Snapshot;
 
 const VARIABLE: &str = "PALISADE_COMPLETE";
 

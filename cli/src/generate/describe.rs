@@ -5,12 +5,11 @@ use std::fmt::Write as _;
 
 use clap::{Arg, ArgAction, Command};
 use palisade_conf::options;
-
-use crate::drbd_tools::adm::{Group, VERBS as ADM};
-use crate::drbd_tools::args::{Accepts, Takes};
-use crate::drbd_tools::meta::{OPTIONS as META_OPTIONS, VERBS as META, takes as meta_takes};
-use crate::drbd_tools::setup::{VERBS as SETUP, letters};
-use crate::help::texts;
+use palisade_drbd_tools::adm::{Group, VERBS as ADM};
+use palisade_drbd_tools::args::{Accepts, Takes};
+use palisade_drbd_tools::meta::{OPTIONS as META_OPTIONS, VERBS as META, takes as meta_takes};
+use palisade_drbd_tools::setup::{VERBS as SETUP, letters};
+use palisade_drbd_tools::texts;
 
 /// An option of a table.
 fn flag(name: &'static str, takes: Takes) -> Arg {
@@ -56,7 +55,7 @@ fn tool(name: &'static str) -> Command {
 pub fn drbdadm() -> Command {
     let mut command = tool("drbdadm").disable_version_flag(true);
     for (long, short, value) in
-        crate::drbd_tools::adm::GENERAL_OPTIONS.iter().filter(|(long, ..)| *long != "help")
+        palisade_drbd_tools::adm::GENERAL_OPTIONS.iter().filter(|(long, ..)| *long != "help")
     {
         let arg = Arg::new(*long).long(*long).short(*short).help(texts::flag(long));
         command = command.arg(match value {

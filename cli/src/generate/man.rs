@@ -5,11 +5,12 @@ use std::path::Path;
 
 use clap::Command;
 use clap_mangen::Man;
+use palisade_drbd_tools::texts::TOOLS;
 
 use super::describe::{commands_section, escaped};
 use super::{conf_page, write};
+use crate::fence_agent;
 use crate::help::{self, ALIASES, EXAMPLES, PLUMBING, texts};
-use crate::manage::fence_agent;
 
 /// The footer of each page.
 pub const SOURCE: &str = concat!("palisade ", env!("CARGO_PKG_VERSION"));
@@ -28,14 +29,18 @@ pub fn write_all(directory: &Path, palisade: Command) -> io::Result<()> {
     let mut palisade = palisade.disable_help_subcommand(true);
     palisade.build();
     subcommand_pages(&palisade, &man8)?;
-    write(&man8, "fence_palisade.8", (head(&fence_agent::describe())? + texts::SEE_ALSO).as_bytes())?;
+    write(
+        &man8,
+        "fence_palisade.8",
+        (head(&fence_agent::request::describe())? + texts::SEE_ALSO).as_bytes(),
+    )?;
     write(&man8, "palisaded.8", texts::ENGINE_PAGE.as_bytes())?;
     write(&directory.join("man5"), "drbd.conf.5", conf_page::page().as_bytes())
 }
 
 fn subcommand_pages(parent: &Command, man8: &Path) -> io::Result<()> {
     // The DRBD tools have their own pages, which are installed as `palisade-drbdadm` and so on.
-    let is_tool = |command: &Command| texts::TOOLS.iter().any(|(name, _)| *name == command.get_name());
+    let is_tool = |command: &Command| TOOLS.iter().any(|(name, _)| *name == command.get_name());
     for command in parent.get_subcommands().filter(|command| !is_tool(command)) {
         let path = command.get_bin_name().and_then(|name| name.strip_prefix("palisade "));
         // The page of `upgrade-engine` would overwrite that of `upgrade engine`.

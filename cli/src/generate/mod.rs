@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory, Parser, ValueEnum};
 use clap_complete::{Generator, Shell};
+use palisade_ui::Failure;
 
 use crate::help::{self, texts};
-use crate::output::Failure;
 
 const EXIT_FAILED: i32 = 1;
 

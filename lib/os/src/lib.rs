@@ -15,6 +15,7 @@
 //! | `metrics` | write the Prometheus text format |
 //! | [`mounts`] | read the mount table |
 //! | [`multicall`] | dispatch on the name of the program |
+//! | [`parallel`] | work on many items at a time |
 //! | [`program`] | find a program: the system's, or one of ours |
 //! | [`ssh`] | run a command on another node |
 //! | `systemd` | notify the service manager |
@@ -37,6 +38,7 @@ pub mod log;
 pub mod metrics;
 pub mod mounts;
 pub mod multicall;
+pub mod parallel;
 pub mod program;
 pub mod ssh;
 #[cfg(feature = "log")]

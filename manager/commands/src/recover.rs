@@ -1,0 +1,265 @@
+//! `palisade backup recover`: a restore as a new volume, and then `palisade config apply` with the definition in the backup.
+
+use anyhow::{Context, Result, anyhow, ensure};
+use palisade_node::backup::catalog::Backup;
+use palisade_node::backup::recover::BEGUN;
+use palisade_node::backup::repository::{self, Repository};
+use palisade_node::backup::runtime_dir;
+use palisade_node::cluster::corosync::Conf;
+use palisade_node::inventory;
+use palisade_node::message::Task;
+use palisade_node::restore::record;
+use palisade_node::service::files::File;
+use palisade_node::transport::CONNECT_TIMEOUT;
+use palisade_os::file;
+use palisade_plan::definition::{self, Definition, Volume};
+use palisade_plan::observed::Observed;
+use palisade_plan::planner::{Extras, QUORUM_OPTIONS};
+use palisade_plan::units::Size;
+use palisade_remote::nodes::Node;
+use palisade_remote::{dry_run, operation};
+use palisade_ui::{Errors, notice, outln, print};
+use palisade_volume::config::is_local;
+use palisade_volume::guard::restore;
+use palisade_volume::storage;
+
+use crate::apply::execute::Executor;
+use crate::apply::{self, input, observe};
+use crate::backup::latest::LATEST;
+use crate::backup::manifest::Manifest;
+use crate::backup::peers::Peers;
+use crate::backup::{self, Finished, warn_of_state};
+use crate::volume::restore::Options;
+
+/// Bring a volume and its service back on new servers
+///
+/// Restores the data, and then the options, the service, the schedules and the backup settings that the backup has
+/// recorded. Run it on one of the new replicas. If it is interrupted, repeat it there to continue.
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("repository", |arg| arg.required(true).help("A directory, sftp:USER@HOST:/PATH or s3:https://HOST/BUCKET")))]
+pub struct Args {
+    /// Name of the volume that was backed up
+    name: String,
+    /// ID of the backup
+    #[arg(default_value = LATEST)]
+    id: String,
+    #[command(flatten)]
+    repository: repository::Options,
+    /// Nodes that store the data (default: those of the original)
+    #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
+    on: Vec<String>,
+    /// Diskless node with the third vote (default with two nodes in --on: the first other node of the cluster)
+    #[arg(long, value_name = "NODE")]
+    tiebreaker: Option<String>,
+    /// Pool for the backing disks (default: that of the original, if this node has it)
+    #[arg(long)]
+    pool: Option<String>,
+    /// Replication network (default: that of the original, if this node is in it)
+    #[arg(long)]
+    network: Option<String>,
+    /// Address of the service (default: that of the original)
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<String>,
+    /// Print the definition and run the checks, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub fn run(args: &Args) -> Result<Finished> {
+    let (name, repository) = (&args.name, args.repository.or_of(&args.name)?);
+    ensure!(
+        args.repository.lasting_files().0.is_some(),
+        "the credentials are read more than once; put them into regular files"
+    );
+    // Without a restore, the volume of this name is not the one that was begun.
+    let begun: Option<String> =
+        if restore::is_set(name) || record::has_ended(name) { BEGUN.read(name)? } else { None };
+    // Another node may have begun it.
+    let elsewhere =
+        restore::read(name)?.filter(|restore| restore.command.starts_with("palisade backup recover "));
+    let begun = elsewhere.map(|restore| restore.label).or(begun);
+    let exists = || {
+        anyhow!(
+            "'{name}' already exists; if its recovery was interrupted, repeat the command on that node \
+             (see 'palisade config history {name}'); to replace its data, use 'palisade backup restore'"
+        )
+    };
+    ensure!(begun.is_some() || inventory::facts(name, None).volume.is_none(), exists());
+    let peers = Peers::of(name, &repository, &[])?;
+    let catalog = peers.catalog(&repository)?;
+    let backup = match &begun {
+        Some(id) => {
+            ensure!(
+                args.id == LATEST || args.id.starts_with(id),
+                "the recovery of '{name}' began with backup {id}; continue with that one, or delete the volume"
+            );
+            catalog.find(name, id)?
+        }
+        None => peers.owner.find(&catalog, &args.id)?,
+    };
+    let manifest = Manifest::read(&repository, backup).map_err(|why| {
+        Errors::from(why).and(anyhow!("'palisade backup restore --as' restores only the data"))
+    })?;
+    let wanted = args.definition(&manifest, &repository, backup)?;
+    if args.dry_run {
+        print(&wanted.text()?);
+    }
+    // The original ran with these options, whatever lint says about them.
+    let executor =
+        Executor { wanted: &wanted, observed: &Observed::new(), force: true, former_owner: manifest.owner };
+    if begun.is_none() {
+        ensure!(!observe::reachable(&wanted, "backup recover")?.contains_key(name), exists());
+        executor.check(&apply::plan(&wanted, executor.observed, Extras::Keep)?.steps)?;
+    }
+    if args.dry_run {
+        notice(&format!("{name}: would be recovered from {}\n{}", backup.describe(), dry_run::Stopped));
+        return Ok(Finished::Fully);
+    }
+    let finished = match wanted.volumes.get(name).filter(|_| begun.is_none() || restore::is_set(name)) {
+        Some(volume) => {
+            BEGUN.write(name, &backup.id)?;
+            operation::end(args.restore(volume, backup))?
+        }
+        None => {
+            notice(&format!("{name}: the data was restored earlier, and is left as it is now"));
+            warn_of_state(backup)
+        }
+    };
+    let observed = observe::reachable(&wanted, "backup recover")?;
+    let (steps, executor) =
+        (apply::plan(&wanted, &observed, Extras::Keep)?.steps, Executor { observed: &observed, ..executor });
+    executor.check(&steps)?;
+    executor.run(&steps)?;
+    BEGUN.remove(name)?;
+    // One of them may have begun it. If that one is down, it asks for the command again, which changes nothing.
+    for host in wanted.volumes.values().flat_map(|volume| &volume.nodes).filter(|host| !is_local(host)) {
+        let task = Task::Backups(palisade_node::backup::Task::EndRecovery { name: name.clone() });
+        let _ = Node::connect(host, CONNECT_TIMEOUT).and_then(|node| node.request::<()>(&task));
+    }
+    outln!("{name}: recovered from {}", backup.describe());
+    Ok(finished)
+}
+
+impl Args {
+    /// The definition in the backup, adapted to these servers.
+    fn definition(
+        &self,
+        manifest: &Manifest,
+        repository: &Repository,
+        backup: &Backup,
+    ) -> Result<Definition> {
+        let name = &self.name;
+        let mut wanted =
+            Definition::parse(&manifest.definition).context("cannot use the definition in the backup")?;
+        wanted.volumes.retain(|other, _| other == name);
+        let volume =
+            wanted.volumes.get_mut(name).context("the definition in the backup is of another volume")?;
+        volume.size = Size(backup.size.next_multiple_of(4096));
+        self.place(volume)?;
+        volume.backup = volume.backup.take().map(|old| self.settings(old, repository));
+        match wanted.services.get_mut(name) {
+            Some(service) => {
+                service.ip = self.ip.clone().or(service.ip.take());
+                for (one, path) in File::ALL.iter().zip(service.files()) {
+                    if let (Some(path), Some(contents)) = (path, manifest.files.get(one)) {
+                        *path = runtime_dir().join(name).join(one.option());
+                        file::replace(path, &contents.0, file::PRIVATE)?;
+                    }
+                }
+                if let Some(text) = &manifest.guest {
+                    let path = service.guest.insert(runtime_dir().join(name).join("guest.xml"));
+                    file::replace(path, text, file::PRIVATE)?;
+                }
+            }
+            None => ensure!(self.ip.is_none(), "'{name}' had no service; omit --ip"),
+        }
+        input::checked(wanted)
+    }
+
+    fn place(&self, volume: &mut Volume) -> Result<()> {
+        // One that has survived may have newer data than the backup.
+        for node in std::mem::take(&mut volume.async_replicas).keys() {
+            self.leave_out(&format!(
+                "the asynchronous replica {node}; see 'palisade volume add-replica --async'"
+            ));
+        }
+        let voters = volume.members().count();
+        if !self.on.is_empty() {
+            let other =
+                Conf::member_names().into_iter().find(|node| self.on.len() == 2 && !self.on.contains(node));
+            (volume.nodes, volume.tiebreakers) = (self.on.clone(), Vec::from_iter(other));
+        }
+        if let Some(node) = &self.tiebreaker {
+            volume.tiebreakers = vec![node.clone()];
+        }
+        ensure!(
+            volume.nodes.iter().any(|node| is_local(node)),
+            "run this on one of the replicas ({}), or name others with --on",
+            volume.nodes.join(", ")
+        );
+        if volume.members().count() != voters {
+            self.leave_out(&format!("the quorum settings for {voters} nodes"));
+            volume.options.retain(|key, _| !QUORUM_OPTIONS.contains(&key.as_str()));
+        }
+        let has_network = |text: &str| {
+            input::network(Some(text)).is_ok_and(|old| {
+                inventory::networks().iter().any(|own| old.is_some_and(|old| old.has(own.address)))
+            })
+        };
+        volume.pool = self.pool.clone().or_else(|| {
+            volume.pool.take().filter(|pool| self.keeps("pool", pool, storage::choose(Some(pool)).is_ok()))
+        });
+        volume.network = self
+            .network
+            .clone()
+            .or_else(|| volume.network.take().filter(|old| self.keeps("network", old, has_network(old))));
+        Ok(())
+    }
+
+    /// Backups continue in the repository that this one has come from.
+    fn settings(&self, old: definition::Backup, repository: &Repository) -> definition::Backup {
+        let (password_file, env_file) = self.repository.lasting_files();
+
+        let is_shared = old.nodes.is_empty()
+            && (repository.directory().is_none() || repository.location == old.repository);
+        definition::Backup {
+            repository: repository.location.clone(),
+            password_file,
+            env_file,
+            nodes: Vec::from_iter((!is_shared).then(palisade_os::hostname)),
+            scratch_dir: old
+                .scratch_dir
+                .filter(|path| self.keeps("scratch directory", &path.to_string_lossy(), path.is_dir())),
+            schedule: old.schedule,
+        }
+    }
+
+    fn restore(&self, volume: &Volume, backup: &Backup) -> Result<Finished> {
+        backup::restore::run(&backup::restore::Args {
+            name: self.name.clone(),
+            id: backup.id.clone(),
+            repository: self.repository.clone(),
+            options: Options {
+                new: Some(self.name.clone()),
+                on: volume.nodes.clone(),
+                tiebreaker: volume.tiebreakers.first().cloned(),
+                pool: volume.pool.clone(),
+                network: input::network(volume.network.as_deref())?,
+                uses_tls: volume.options.get("tls").is_some_and(|value| value == "yes"),
+                ..Options::default()
+            },
+            ..backup::restore::Args::default()
+        })
+    }
+
+    fn keeps(&self, what: &str, value: &str, is_here: bool) -> bool {
+        if !is_here {
+            self.leave_out(&format!("the {what} {value}, which this node does not have"));
+        }
+        is_here
+    }
+
+    fn leave_out(&self, what: &str) {
+        notice(&format!("{}: leaving out {what}", self.name));
+    }
+}

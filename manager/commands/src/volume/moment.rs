@@ -1,0 +1,109 @@
+//! Stops the writes to a volume, so that snapshots or views on several replicas have the same point in time.
+
+use anyhow::{Result, bail};
+use palisade_conf::hostnames_equal;
+use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_node::message::Task;
+use palisade_node::state::volume_bytes;
+use palisade_remote::nodes::Nodes;
+use palisade_remote::view::{View, has_quorum};
+use palisade_ui::notice;
+
+use super::{all_connected, wait_replicated};
+
+/// The volume while nothing is written.
+pub struct Moment {
+    /// The replicas that have all writes; at least one.
+    replicas: Vec<(String, ResourceStatus)>,
+    /// The size of the volume.
+    pub bytes: u64,
+}
+
+impl Moment {
+    /// Whether a replica has all writes.
+    pub fn has(&self, host: &str) -> bool {
+        self.replicas.iter().any(|(node, _)| node == host)
+    }
+}
+
+/// Runs the hook, freezes the file system and suspends I/O while `during` runs. `label` is passed to the hook. Returns the
+/// result of `during`, and that of resuming.
+pub fn hold<T>(
+    view: &View,
+    label: &str,
+    during: impl FnOnce(&Moment) -> Result<T>,
+) -> (Result<T>, Result<()>) {
+    // A session that ends lets the writes go on.
+    let result = stop_writes(view, label).and_then(|moment| during(&moment));
+    let resumed = view.nodes.each::<()>(|_| Some(Task::Resume { name: view.name().to_owned() }));
+    (result, resumed.map(drop))
+}
+
+fn stop_writes(View { nodes, layout, .. }: &View, label: &str) -> Result<Moment> {
+    let name = &layout.name;
+    // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
+    let active = states(nodes, name)?;
+    if let Some((node, _)) = active.iter().find(|(_, state)| is_stuck(state)) {
+        bail!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'");
+    }
+    let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
+    nodes.chosen::<()>(is_active, &Task::Freeze { name: name.clone(), label: label.to_owned() })?;
+    nodes.each::<()>(|_| Some(Task::Suspend { name: name.clone() }))?;
+    for (node, _) in states(nodes, name)?.iter().filter(|(_, state)| state.role == Role::Primary) {
+        wait_replicated(nodes.get(node)?, name)?;
+    }
+    let states = states(nodes, name)?;
+    let is_current =
+        |(node, _): &&(String, ResourceStatus)| layout.is_replica(node) && has_all_writes(node, &states);
+    let replicas: Vec<_> = states.iter().filter(is_current).cloned().collect();
+    let Some(bytes) = replicas.iter().map(|(_, state)| volume_bytes(state)).max() else {
+        bail!("no replica of '{name}' is known to have all writes; see 'palisade explain {name}'");
+    };
+    // Replicas that are apart and both UpToDate may be in a split brain.
+    all_connected(name, &replicas)?;
+    // Two nodes have no quorum that would tell.
+    if layout.members.len() == 2 && states.iter().all(|(_, state)| state.role != Role::Primary) {
+        for peer in layout.replicas().filter(|member| !nodes.has(&member.host)) {
+            notice(&format!("warning: {} may have newer data of '{name}'", peer.host));
+        }
+    }
+    Ok(Moment { replicas, bytes })
+}
+
+/// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
+fn states(nodes: &Nodes, name: &str) -> Result<Vec<(String, ResourceStatus)>> {
+    let all = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
+    let is_deposed = |state: &ResourceStatus| {
+        state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"))
+    };
+    Ok(all
+        .into_iter()
+        .filter_map(|(node, state)| Some((node, state.filter(|state| !is_deposed(state))?)))
+        .collect())
+}
+
+fn is_stuck(state: &ResourceStatus) -> bool {
+    state.role == Role::Primary && state.suspended()
+}
+
+/// Whether a node's disk is UpToDate, in its own view and in that of every other Primary. Without quorum, it may be stale even so.
+fn has_all_writes(host: &str, states: &[(String, ResourceStatus)]) -> bool {
+    let is_good = |disk: DiskState| disk == DiskState::UpToDate;
+    let vouches = |primary: &ResourceStatus| {
+        let peers = primary.connections.iter().filter(|peer| hostnames_equal(&peer.name, host));
+        peers.flat_map(|peer| &peer.peer_devices).all(|device| is_good(device.peer_disk_state))
+    };
+    let own = states.iter().find(|(node, _)| node == host);
+    own.is_some_and(|(_, state)| state.devices.iter().all(|device| is_good(device.disk_state)))
+        && own.is_some_and(|(_, own)| {
+            if own.is_asynchronous() { has_no_lag(own.node_id, states) } else { has_quorum(own) }
+        })
+        && states.iter().all(|(_, state)| state.role != Role::Primary || vouches(state))
+}
+
+/// Only the other site knows what an asynchronous replica lacks.
+fn has_no_lag(id: i32, states: &[(String, ResourceStatus)]) -> bool {
+    let lags =
+        states.iter().filter(|(_, state)| !state.is_asynchronous()).flat_map(|(_, state)| state.lags());
+    lags.filter(|lag| lag.node == id).filter_map(|lag| lag.bytes).max() == Some(0)
+}

@@ -1,0 +1,342 @@
+//! `palisade volume plugin`: the volume protocol of Docker, which Podman speaks as well. JSON over HTTP on a unix socket.
+//!
+//! A volume can be used on each of its nodes, on one at a time: mounting makes the node Primary. Which containers use it
+//! is noted in files, so that the program may end and start again. Volumes are created and deleted through the manager's API;
+//! mounting needs no manager.
+//!
+//! An engine knows the containers of its own node only, and prunes what those do not use. So `Remove` deletes data only if
+//! an engine created the volume, and this node is the last one that [holds](holders) it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Read;
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use palisade_api::{call, job};
+use palisade_node::intent::interrupted_layout;
+use palisade_node::message::for_wire;
+use palisade_node::tool::{self, POLL_INTERVAL};
+use palisade_node::{filesystem, holders, manager, tasks};
+use palisade_record::job::State;
+use palisade_ui::errln;
+use palisade_volume::config::layout::{check_name, is_for_containers};
+use palisade_volume::config::size::parse;
+use palisade_volume::config::{is_local, load_layout};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tiny_http::{Header, Request, Response, Server};
+
+use crate::volume::{DEMOTE_TIMEOUT, create, list};
+
+/// Requests that are answered at a time: making a volume takes seconds.
+const THREADS: usize = 4;
+
+const BODY_BYTES_MAX: u64 = 1 << 20;
+
+/// Run the volume plugin for Docker and Podman
+///
+/// Container engines can then create replicated volumes and mount them on any of their nodes. The options set the
+/// defaults for new volumes.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Args {
+    /// Socket to listen on, unless systemd passes one (socket activation)
+    #[arg(long, default_value = "/run/docker/plugins/palisade.sock")]
+    socket: PathBuf,
+    /// Default volume size, such as 10G
+    #[arg(long)]
+    size: Option<String>,
+    /// Default nodes that store the data
+    #[arg(long, value_name = "NODE,NODE")]
+    on: Option<String>,
+    /// Default diskless tiebreaker node
+    #[arg(long, value_name = "NODE")]
+    tiebreaker: Option<String>,
+    /// Default pool for the backing disks, as for 'create'
+    #[arg(long)]
+    pool: Option<String>,
+}
+
+/// The body of a request from a container engine.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct PluginRequest {
+    name: String,
+    /// Who mounts it.
+    #[serde(rename = "ID")]
+    id: String,
+    opts: Option<BTreeMap<String, String>>,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let server = listen(&args.socket)?;
+    let plugin = Plugin { args: args.clone(), changes: Mutex::new(()) };
+    std::thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                while let Ok(request) = server.recv() {
+                    plugin.answer(request);
+                }
+            });
+        }
+    });
+    Ok(())
+}
+
+fn listen(path: &Path) -> Result<Server> {
+    let about = || format!("cannot listen on {}", path.display());
+    let given = listenfd::ListenFd::from_env().take_unix_listener(0).with_context(about)?;
+    let listener = match given {
+        Some(listener) => listener,
+        None => {
+            fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).with_context(about)?;
+            // What a dead one left. Somebody who listens there answers.
+            if std::os::unix::net::UnixStream::connect(path).is_ok() {
+                bail!("another process is already listening on {}", path.display());
+            }
+            if fs::symlink_metadata(path).is_ok_and(|found| !found.file_type().is_socket()) {
+                bail!("{} exists and is not a socket", path.display());
+            }
+            let _ = fs::remove_file(path);
+            let listener = UnixListener::bind(path).with_context(about)?;
+            // Who may write there is root on all nodes.
+            fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
+                .with_context(about)?;
+            listener
+        }
+    };
+    Server::from_listener(listener, None).map_err(anyhow::Error::from_boxed)
+}
+
+struct Plugin {
+    args: Args,
+    /// One mount or unmount at a time.
+    changes: Mutex<()>,
+}
+
+impl Plugin {
+    fn answer(&self, mut request: Request) {
+        let mut body = Vec::new();
+        let read = request.as_reader().take(BODY_BYTES_MAX).read_to_end(&mut body);
+        let params = match (read, body.trim_ascii().is_empty()) {
+            (Ok(_), true) => Ok(PluginRequest::default()),
+            (Ok(_), false) => serde_json::from_slice(&body).context("invalid request"),
+            (Err(e), _) => Err(e).context("cannot read the request"),
+        };
+        let answer = params.and_then(|params| self.execute(request.url(), &params));
+        // Podman looks at the status alone, and for the reason only if that is an error.
+        let (status, answer) = for_wire(answer).map_or_else(
+            |why| {
+                errln!("palisade volume plugin: {} {why}", request.url());
+                (500, json!({ "Err": why }))
+            },
+            |answer| (200, answer),
+        );
+        let json = "application/vnd.docker.plugins.v1.2+json";
+        let mut response = Response::from_string(answer.to_string()).with_status_code(status);
+        if let Ok(header) = Header::from_bytes("Content-Type", json) {
+            response.add_header(header);
+        }
+        // An engine that has gone needs no answer.
+        let _ = request.respond(response);
+    }
+
+    fn execute(&self, call: &str, params: &PluginRequest) -> Result<Value> {
+        let name = params.name.as_str();
+        match call {
+            "/Plugin.Activate" => return Ok(json!({ "Implements": ["VolumeDriver"] })),
+            // All nodes see the same volumes.
+            "/VolumeDriver.Capabilities" => return Ok(json!({ "Capabilities": { "Scope": "global" } })),
+            "/VolumeDriver.List" => {
+                let names = list::names()?;
+                let volumes: Vec<Value> = names.iter().map(|name| describe(name)).collect();
+                return Ok(json!({ "Volumes": volumes, "Err": "" }));
+            }
+            _ => check_name(name)?,
+        }
+        match call {
+            "/VolumeDriver.Create" => self.create(params).and_then(|()| holders::hold(name))?,
+            "/VolumeDriver.Remove" => remove(name)?,
+            "/VolumeDriver.Get" => {
+                load_layout(name)?;
+                // Podman sends no `Create` for a volume that it finds this way.
+                holders::hold(name)?;
+                return Ok(json!({ "Volume": describe(name), "Err": "" }));
+            }
+            "/VolumeDriver.Path" => return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" })),
+            "/VolumeDriver.Mount" => {
+                self.mount(params)?;
+                return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" }));
+            }
+            "/VolumeDriver.Unmount" => self.unmount(params)?,
+            _ => bail!("unknown endpoint {call}"),
+        }
+        Ok(json!({ "Err": "" }))
+    }
+
+    /// Makes a volume. One that is there is the same one: each node is told of it.
+    fn create(&self, params: &PluginRequest) -> Result<()> {
+        let exists = || {
+            load_layout(&params.name).is_ok()
+                && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers)
+        };
+        if exists() {
+            return Ok(());
+        }
+        let mut given = params.opts.clone().unwrap_or_default();
+        let Args { size, on, tiebreaker, pool, .. } = &self.args;
+        let mut option =
+            |name: &str, default: &Option<String>| given.remove(name).or_else(|| default.clone());
+        let (size, on) = (option("size", size), option("on", on));
+        let (tiebreaker, pool, kind) =
+            (option("tiebreaker", tiebreaker), option("pool", pool), option("mkfs", &None));
+        if let Some(other) = given.keys().next() {
+            bail!("unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs");
+        }
+        if let Some(other) = kind.as_ref().filter(|kind| !create::KINDS.contains(&kind.as_str())) {
+            bail!("unsupported file system '{}'; use {}", other.escape_debug(), create::KINDS.join(" or "));
+        }
+        let (Some(size), Some(on)) = (size, on) else {
+            let name = &params.name;
+            bail!(
+                "volume '{name}' does not exist; to create it, pass options such as \
+                 '-o size=10G -o on=alice,bob'"
+            );
+        };
+        parse(&size)?;
+        ensure!(
+            on.split(',').chain(tiebreaker.as_deref()).any(is_local),
+            "this node could not use the volume; name it in 'on' or 'tiebreaker'"
+        );
+        run_job(json!({
+            "action": "create-volume", "name": params.name, "size": size, "on": Vec::from_iter(on.split(',')),
+            "tiebreaker": tiebreaker, "pool": pool, "mkfs": kind.as_deref().unwrap_or("ext4"), "for-containers": true,
+        }))
+        // Another node's engine may have been faster.
+        .or_else(|why| if exists() { Ok(()) } else { Err(why) })
+    }
+
+    fn mount(&self, params: &PluginRequest) -> Result<()> {
+        let (name, user) = (&params.name, user(params)?);
+        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = Instant::now();
+        loop {
+            let state = tool::state(name)?.with_context(|| format!("'{name}' is not up on this node"))?;
+            let mut peers = state.connections.iter();
+            match peers.find(|peer| peer.peer_role == palisade_control::Role::Primary) {
+                None => break,
+                Some(_) if began.elapsed() < DEMOTE_TIMEOUT => std::thread::sleep(POLL_INTERVAL),
+                Some(other) => bail!("'{name}' is in use on {}", other.name),
+            }
+        }
+        withdraw_removal(name)?;
+        holders::hold(name)?;
+        filesystem::mount(name, &mount_point(name).to_string_lossy())?;
+        let noted = fs::create_dir_all(&user).with_context(|| format!("cannot create {}", user.display()));
+        if noted.is_err() && users(name) == 0 {
+            filesystem::unmount(&mount_point(name))?;
+        }
+        noted
+    }
+
+    fn unmount(&self, params: &PluginRequest) -> Result<()> {
+        let user = user(params)?;
+        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ = fs::remove_dir(user);
+        // Other containers of this node may use it.
+        if users(&params.name) == 0 { filesystem::unmount(&mount_point(&params.name)) } else { Ok(()) }
+    }
+}
+
+fn remove(name: &str) -> Result<()> {
+    // An interrupted removal may have left only its note.
+    let is_ours = match tasks::file(name) {
+        Ok((_, text)) => is_for_containers(&text),
+        Err(_) => interrupted_layout(name).is_some(),
+    };
+    if is_ours && holders::is_held(name) {
+        holders::set_removing(name, true)?;
+        return run_job(
+            json!({ "action": "delete-volume", "name": name, "removed-on": palisade_os::hostname() }),
+        );
+    }
+    errln!(
+        "palisade volume plugin: keeping the data of '{name}'; run 'palisade volume delete {name}' to \
+         delete it"
+    );
+    holders::release(name)
+}
+
+/// An engine that has timed out believes that it still has the volume, but its job may yet run.
+fn withdraw_removal(name: &str) -> Result<()> {
+    if !holders::is_removing(name) {
+        return Ok(());
+    }
+    // First, so that a job which the list lacks finds nothing to do.
+    holders::set_removing(name, false)?;
+    let is_idle = manager::peek(&call::known_jobs())
+        .is_ok_and(|jobs| jobs.iter().all(|job| !job.volumes.contains(name)));
+    if !is_idle {
+        holders::set_removing(name, true)?;
+        bail!("'{name}' may still be being removed; see 'palisade job list'");
+    }
+    Ok(())
+}
+
+fn run_job(request: Value) -> Result<()> {
+    let action = serde_json::from_value(request).context("invalid option")?;
+    manager::start()?;
+    let ended = job::run(&action)?;
+    ensure!(ended.state == State::Done, job::failure(&ended));
+    Ok(())
+}
+
+fn describe(name: &str) -> Value {
+    let point = mount_point(name);
+    let at =
+        if filesystem::is_mount_point(&point) { point.to_string_lossy().into_owned() } else { String::new() };
+    json!({ "Name": name, "Mountpoint": at, "Status": {} })
+}
+
+fn state_dir() -> PathBuf {
+    palisade_control::runtime_dir().join("volume")
+}
+
+fn mount_point(name: &str) -> PathBuf {
+    state_dir().join("mounts").join(name)
+}
+
+/// The note about a container that uses a volume.
+fn user(params: &PluginRequest) -> Result<PathBuf> {
+    let id = &params.id;
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if id.is_empty() || id.len() > 128 || !id.chars().all(plain) {
+        bail!("missing or invalid mount ID");
+    }
+    Ok(state_dir().join("users").join(&params.name).join(id))
+}
+
+/// How many containers of this node use a volume.
+fn users(name: &str) -> usize {
+    fs::read_dir(state_dir().join("users").join(name)).into_iter().flatten().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_dead_socket_is_replaced() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, socket) = (home.path().join("file"), home.path().join("socket"));
+        fs::write(&file, "precious").unwrap();
+        assert!(listen(&file).is_err_and(|why| why.to_string().contains("is not a socket")));
+        assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
+        drop(UnixListener::bind(&socket).unwrap());
+        assert!(listen(&socket).is_ok());
+    }
+}

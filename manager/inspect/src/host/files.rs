@@ -1,0 +1,66 @@
+//! A resource file that `palisade volume` wrote and that differs between nodes, as after an edit or a restore on one of them.
+
+use std::collections::BTreeMap;
+
+use palisade_conf::Config;
+use palisade_node::inventory;
+use palisade_volume::config::edit;
+
+use crate::problem::{Level, Problem, problem};
+
+/// [`Problem::short`] of a [`difference`].
+pub const DIFFER: &str = "resource files differ; see 'palisade manager resolve'";
+
+/// [`Problem::short`] of an [`omission`].
+pub const OMITTED: &str = "missing from the resource file of the other nodes";
+
+static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
+
+/// The file of a resource, if `palisade volume` wrote it.
+pub fn generated(name: &str) -> Option<String> {
+    std::fs::read_to_string(inventory::file_of(name)).ok().filter(|text| edit::is_generated(text))
+}
+
+/// The checksum of each such resource, without its comments and layout.
+pub fn checksums(config: &Config) -> BTreeMap<String, u32> {
+    let of = |resource: &palisade_conf::Resource| {
+        let text = generated(&resource.name)?;
+        Some((
+            resource.name.to_string(),
+            CRC.checksum(edit::words(&resource.name, &text).ok()?.join("\0").as_bytes()),
+        ))
+    };
+    config.resources().iter().filter_map(of).collect()
+}
+
+/// Finds a node whose file is not the most common one.
+pub fn difference<'r>(name: &str, nodes: impl Iterator<Item = (&'r str, u32)>) -> Option<(&'r str, Problem)> {
+    let nodes = Vec::from_iter(nodes);
+    let count = |checksum| nodes.iter().filter(|(_, other)| *other == checksum).count();
+    let (first, expected) = *nodes.iter().rev().max_by_key(|(_, checksum)| count(*checksum))?;
+    let (node, _) = *nodes.iter().find(|(_, found)| *found != expected)?;
+    let text = format!(
+        "{} differs between {first} and {node}, which can keep them from connecting.",
+        inventory::file_of(name).display()
+    );
+    let keep = match count(expected) * 2 > nodes.len() {
+        true => format!("{first}   # most nodes have its file"),
+        false => "NODE   # one whose file was neither restored nor edited by mistake".to_owned(),
+    };
+    let remedy = vec![format!("palisade manager resolve {name} --keep {keep}")];
+    Some((node, problem(Level::Weak, name, DIFFER, text, remedy)))
+}
+
+/// The file on `other` does not include `node`, which has the same volume. Only an administrator knows which file is the old one.
+pub fn omission(name: &str, other: &str, node: &str) -> Problem {
+    let text = format!(
+        "{} on {other} does not include {node}, so {node} receives no writes.",
+        inventory::file_of(name).display()
+    );
+    let remedy = vec![
+        format!("palisade config history {name}   # shows whether {node} was added or removed last"),
+        format!("palisade manager resolve {name} --keep {node}   # if the file on {other} was restored"),
+        format!("{node}# palisade volume delete {name}   # if {node} was removed from the volume"),
+    ];
+    problem(Level::Weak, name, OMITTED, text, remedy)
+}

@@ -1,0 +1,60 @@
+//! File systems that are full or read-only: those on the volumes, and those with the state of the node.
+
+use nix::errno::Errno;
+use nix::unistd::{AccessFlags, access};
+use palisade_control::{ResourceStatus, Role};
+use palisade_node::filesystem::{self, FULL_BYTES, usage};
+use palisade_node::service::in_cluster::Service;
+use palisade_os::human;
+use palisade_os::mounts::Mount;
+
+use crate::problem::{Level, Problem, problem};
+
+pub const FULL: &str = "file system is full; see 'palisade volume grow'";
+pub const READ_ONLY: &str = "file system is read-only";
+pub const ALMOST_FULL: &str = "file system is almost full; see 'palisade volume grow'";
+const WARNING_PERCENT: u64 = 95;
+const STATE_DIRECTORIES: [&str; 2] = ["/var/lib/palisade", "/var/lib/pacemaker"];
+
+pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
+    let services = std::cell::LazyCell::new(|| super::cib().as_ref().map(Service::all).unwrap_or_default());
+    let of = |name: &str, Mount { mount_point, writable, .. }: Mount| {
+        let at = mount_point.display();
+        if !writable {
+            // Any other volume may have been mounted that way on purpose.
+            let text = format!("{at} is read-only, probably after an error; see 'journalctl -k'.");
+            let remedy = vec![format!("palisade service restart {name}")];
+            return services
+                .iter()
+                .any(|one| one.name == name)
+                .then(|| problem(Level::Bad, name, READ_ONLY, text, remedy));
+        }
+        let (free, percent) = usage(&mount_point).filter(|(_, percent)| *percent >= WARNING_PERCENT)?;
+        let (level, short) = if free < FULL_BYTES { (Level::Bad, FULL) } else { (Level::Weak, ALMOST_FULL) };
+        let text = format!("{at} is {percent} % full ({} free).", human::size(free));
+        Some(problem(level, name, short, text, vec![format!("palisade volume grow {name} SIZE")]))
+    };
+    let primaries = running.iter().filter(|state| state.role == Role::Primary);
+    let devices = primaries.flat_map(|state| state.devices.iter().map(|device| (&state.name, device.minor)));
+    let mounted = |minor| filesystem::mounts(format!("/dev/drbd{minor}").as_ref()).ok()?.into_iter().next();
+    devices.filter_map(|(name, minor)| of(name, mounted(minor)?)).collect()
+}
+
+/// One problem at most, because the directories usually share a file system.
+pub fn of_node() -> Option<Problem> {
+    STATE_DIRECTORIES.into_iter().find_map(|path| {
+        let state = match usage(path.as_ref())? {
+            _ if matches!(access(path, AccessFlags::W_OK), Err(Errno::EROFS | Errno::EPERM)) => "read-only",
+            (..FULL_BYTES, _) => "full",
+            _ => return None,
+        };
+        let text = format!("The file system of {path} is {state}, so this node cannot store changes.");
+        Some(problem(
+            Level::Weak,
+            "system disk",
+            &format!("system disk is {state}"),
+            text,
+            vec![format!("df {path}")],
+        ))
+    })
+}

@@ -1,0 +1,65 @@
+//! Commands that were interrupted on this node, for `palisade explain` and `palisade doctor`. It changes no note.
+
+use palisade_node::backup::recover;
+use palisade_node::interrupted::Interrupted;
+use palisade_node::restore::record;
+use palisade_node::{intent, merge, service};
+use palisade_volume::guard::restore::Kind;
+
+use crate::problem::{self, Problem};
+
+/// All that belong to no running command. Empty for users other than root, who cannot read the notes.
+#[must_use]
+pub fn interrupted() -> Vec<Interrupted> {
+    let restores = intent::abandoned(record::all, |restore| &restore.volume);
+    // A restore also finishes the volume that it creates.
+    let mut records = intent::abandoned_records();
+    records.retain(|record| restores.iter().all(|restore| restore.volume != record.layout.name));
+    let restores = restores.into_iter().map(|restore| Interrupted {
+        what: match restore.kind {
+            Kind::Snapshot => "'palisade snapshots restore'",
+            Kind::Clone => "'palisade volume clone'",
+            Kind::Backup => "'palisade backup restore'",
+        },
+        name: restore.volume,
+        remedy: vec![restore.command],
+    });
+    let merges = intent::abandoned(merge::record::all, |merge| &merge.resource).into_iter().map(|merge| {
+        let command = format!("palisade volume split-brain merge {}", merge.resource);
+        let undo = format!("{command} --abort   # only to undo it instead");
+        Interrupted {
+            name: merge.resource,
+            what: "'palisade volume split-brain merge'",
+            remedy: vec![command, undo],
+        }
+    });
+    let recoveries =
+        intent::abandoned(recover::unfinished, String::as_str).into_iter().map(|name| Interrupted {
+            what: "'palisade backup recover'",
+            remedy: vec![format!(
+                "palisade backup recover {name}   # on this node, with the same options as before"
+            )],
+            name,
+        });
+    records
+        .iter()
+        .map(|record| Interrupted::of(&palisade_os::hostname(), record))
+        .chain(restores)
+        .chain(merges)
+        .chain(recoveries)
+        .collect()
+}
+
+/// The commands that have to be repeated.
+pub fn interrupted_commands() -> Vec<Problem> {
+    let found = interrupted().into_iter();
+    let services = service::interrupted();
+    // The command of a service also finishes that of its volume.
+    let volumes = found.filter(|one| services.iter().all(|service| service.name != one.name));
+    let volumes: Vec<_> = volumes.collect();
+    services
+        .into_iter()
+        .chain(volumes)
+        .map(|one| problem::interrupted(&one.name, one.what, one.remedy))
+        .collect()
+}

@@ -1,0 +1,221 @@
+//! Creates the file system and the data directory of a service. It never overwrites or removes data that is there.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use palisade_os::child;
+use palisade_os::file::{self, failed};
+use serde::{Deserialize, Serialize};
+
+use super::kind::Kind;
+use super::owner::{self, Owner};
+use super::pg_hba::{self, Access};
+use super::{requirements, selinux};
+use crate::example::params::Address;
+use crate::{filesystem, tasks, tool};
+
+/// A data directory has this name until it is complete, so a directory of this name is never the user's.
+const UNFINISHED: &str = ".palisade-unfinished";
+
+/// The user and group ID that an NFS server gives a client's root.
+const SQUASHED_ID: &str = "65534";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Preparation {
+    pub name: String,
+    pub kind: Kind,
+    pub fstype: String,
+    /// This very command has created the volume.
+    pub is_new: bool,
+    /// The directory of PostgreSQL's programs.
+    pub postgresql: Option<String>,
+    pub address: Option<Address>,
+    /// False for earlier releases, which accept only an empty answer.
+    #[serde(default)]
+    pub wants_remark: bool,
+    /// The files with these IDs are given to the user of the service.
+    #[serde(default)]
+    pub former_owner: Option<Owner>,
+    /// Where the service mounts the volume.
+    #[serde(default)]
+    pub mount: Option<String>,
+}
+
+/// The type of the file system on this node's disk. Only the Primary could read the volume itself.
+pub fn filesystem_on_disk(name: &str) -> Result<Option<String>> {
+    let disk = tasks::own_disk_path(name)?.with_context(|| format!("this node has no disk for '{name}'"))?;
+    let args = ["-p", "-u", "filesystem", "-o", "value", "-s", "TYPE", "--", &disk.to_string_lossy()];
+    let found = child::Command::new("blkid", args).run(tool::COMMAND_TIMEOUT)?;
+    Ok(Some(found.stdout.trim().to_owned()).filter(|kind| found.success() && !kind.is_empty()))
+}
+
+fn work_directory(name: &str) -> PathBuf {
+    palisade_control::runtime_dir().join("prepare").join(name)
+}
+
+/// Returns what the administrator should know, if anything.
+pub fn prepare(preparation: &Preparation) -> Result<Option<String>> {
+    let Preparation { name, fstype, is_new, .. } = preparation;
+    let root = work_directory(name);
+    let work = || {
+        filesystem::unmount(&root)?;
+        tool::drbdadm(&["primary", name])?;
+        filesystem::format(name, fstype, *is_new)?;
+        filesystem::mount(name, &root.to_string_lossy())?;
+        if let Some(former) = preparation.former_owner {
+            former.pass_on(&root, &preparation.kind)?;
+        }
+        fill(&root, preparation)?;
+        let remark = admit_clients(&root, preparation)?;
+        selinux::label_data(&root, &preparation.kind).map(|()| remark.filter(|_| preparation.wants_remark))
+    };
+    let done = work();
+    let released = release(name).and_then(|()| tool::demote(name));
+    done.and_then(|remark| released.map(|()| remark))
+}
+
+/// Unmounts and demotes a volume that [`prepare`] has left mounted.
+pub fn release(name: &str) -> Result<()> {
+    let root = work_directory(name);
+    if filesystem::is_mount_point(&root) {
+        filesystem::unmount(&root)?;
+        tool::demote(name)?;
+    }
+    let _ = fs::remove_dir(root);
+    Ok(())
+}
+
+fn fill(root: &Path, preparation: &Preparation) -> Result<()> {
+    match &preparation.kind {
+        Kind::Postgresql => {
+            let programs = preparation.postgresql.as_deref().context("PostgreSQL is not installed")?;
+            data_directory(root, "postgresql", "postgres", "postgresql.conf", |new| {
+                initdb(new, programs, preparation)
+            })?;
+            let found = file::read_text(&root.join("postgresql/PG_VERSION"), 64).unwrap_or_default();
+            let installed = requirements::release(&preparation.kind, Some(programs))?.unwrap_or_default();
+            if found.trim() != installed {
+                bail!(
+                    "the volume has data of PostgreSQL '{}', but {installed} is installed; upgrade the data first",
+                    found.trim()
+                );
+            }
+            Ok(())
+        }
+        Kind::Mariadb => data_directory(root, "mysql", "mysql", "mysql", |new| {
+            let directory = format!("--datadir={}", new.display());
+            tool::run_to_end("mariadb-install-db", &["--user=mysql", "--skip-test-db", &directory]).map(drop)
+        }),
+        Kind::Nfs if !file::exists(&root.join("export")) => {
+            // As /tmp, for every user. A client's root is squashed to the owner: with `fs.protected_regular`, it could not
+            // open its own files in a sticky directory of another user.
+            let directory = root.join("export");
+            let args = [
+                "-d",
+                "--mode=1777",
+                "-o",
+                SQUASHED_ID,
+                "-g",
+                SQUASHED_ID,
+                "--",
+                &directory.to_string_lossy(),
+            ];
+            tool::run("install", &args).map(drop)
+        }
+        Kind::Unit(unit) => owner::hand_to_unit(root, unit, preparation.mount.as_deref()),
+        Kind::Container(container) => container.create_directory(root),
+        _ => Ok(()),
+    }
+}
+
+/// Creates the directory `name` with `initialise`, unless it is there. One that has data must contain `proof`.
+#[expect(clippy::disallowed_methods, reason = "renames a directory, and replaces at most an empty one")]
+fn data_directory(
+    root: &Path,
+    name: &str,
+    user: &str,
+    proof: &str,
+    initialise: impl FnOnce(&Path) -> Result<()>,
+) -> Result<()> {
+    let (path, (uid, gid)) = (root.join(name), requirements::owner(user)?);
+    if file::exists(&path) && !fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none()) {
+        if !path.join(proof).exists() {
+            bail!(
+                "'{name}' on the volume has data, but no '{proof}'; refusing to change it. Mount the volume, and complete or rename it"
+            );
+        }
+        let found = fs::metadata(&path).map_err(failed("read", &path))?.uid();
+        if found != uid {
+            bail!(
+                "'{name}' on the volume belongs to user ID {found}, but {user} is {uid}; mount the volume and run chown -R"
+            );
+        }
+        return Ok(());
+    }
+    let new = root.join(UNFINISHED);
+    if file::exists(&new) {
+        fs::remove_dir_all(&new).map_err(failed("remove", &new))?;
+    }
+    fs::DirBuilder::new().mode(0o700).create(&new).map_err(failed("create", &new))?;
+    chown(&new, Some(uid), Some(gid)).map_err(failed("chown", &new))?;
+    // It may have failed because the volume is full.
+    initialise(&new).inspect_err(|_| drop(fs::remove_dir_all(&new)))?;
+    tool::run_to_end("sync", &["-f", &new.to_string_lossy()])?;
+    Ok(fs::rename(&new, &path).map_err(failed("create", &path))?)
+}
+
+fn initdb(directory: &Path, programs: &str, preparation: &Preparation) -> Result<()> {
+    let initdb = format!("{programs}/initdb");
+    // C.UTF-8 sorts the same on every node, whatever its locales. The caller syncs once.
+    let options = [
+        "--locale=C.UTF-8",
+        "--auth-local=peer",
+        "--auth-host=scram-sha-256",
+        "--data-checksums",
+        "--no-sync",
+    ];
+    let command =
+        ["-u", "postgres", "--", "env", "--chdir=/", &initdb, "--pgdata", &directory.to_string_lossy()];
+    tool::run_to_end("runuser", &[&command[..], &options].concat())?;
+    let append = |name: &str, text: String| append_to(&directory.join(name), &text);
+    if let Some(address) = preparation.address {
+        append("pg_hba.conf", format!("{}\n", pg_hba::own_line(&address.network())))?;
+    }
+    // Before a crash recovery, one syncfs is seconds faster than an fsync of each file.
+    let release = requirements::release(&preparation.kind, Some(programs))?;
+    if release.and_then(|release| release.parse().ok()).is_some_and(|release: u32| release >= 14) {
+        append("postgresql.conf", "recovery_init_sync_method = syncfs\n".to_owned())?;
+    }
+    // The resource agent discards the server's standard error.
+    append(
+        "postgresql.conf",
+        format!("log_destination = 'syslog'\nsyslog_ident = 'postgresql-{}'\n", preparation.name),
+    )
+}
+
+/// Only PostgreSQL has the network of its clients on the volume; the other kinds get it from the cluster.
+fn admit_clients(root: &Path, preparation: &Preparation) -> Result<Option<String>> {
+    let (Kind::Postgresql, Some(address)) = (&preparation.kind, preparation.address) else { return Ok(None) };
+    let (path, network) = (root.join("postgresql/pg_hba.conf"), address.network());
+    // An earlier service on this volume may have had other settings.
+    pg_hba::enforce(&path, &[], false)?;
+    // With `hba_file`, the rules are elsewhere.
+    let Ok(text) = fs::read(&path) else { return Ok(None) };
+    Ok(match pg_hba::access(&String::from_utf8_lossy(&text), &network) {
+        Access::Decided => None,
+        Access::Moved if !path.is_symlink() => {
+            append_to(&path, &format!("\n{}\n", pg_hba::own_line(&network)))?;
+            Some(format!("pg_hba.conf now also admits {network}, with a password"))
+        }
+        Access::Moved | Access::Restricted => Some(format!("warning: {}", pg_hba::missing_rule(&network))),
+    })
+}
+
+fn append_to(path: &Path, text: &str) -> Result<()> {
+    let appended =
+        fs::File::options().append(true).open(path).and_then(|mut file| file.write_all(text.as_bytes()));
+    Ok(appended.map_err(failed("write", path))?)
+}

@@ -1,0 +1,110 @@
+//! Starts and stops a service, and waits for Pacemaker.
+
+pub mod failed_starts;
+pub mod hold;
+pub mod logs;
+pub mod placement;
+pub mod sessions;
+
+use anyhow::{Result, bail};
+use palisade_node::pacemaker::Tool;
+use palisade_node::service;
+use palisade_node::service::in_cluster::{ACTION_TIMEOUT, IDLE_TIMEOUT, Service};
+use palisade_pacemaker::status::Status;
+
+use crate::pacemaker::Pacemaker;
+
+/// What a command does with a service through Pacemaker.
+pub trait Control {
+    /// Removes the temporary settings of an interrupted command.
+    fn release_hold(&self, pacemaker: Pacemaker<'_>) -> Result<()>;
+
+    fn set_role(&self, pacemaker: Pacemaker<'_>, id: &str, role: &str) -> Result<()>;
+
+    /// Makes Pacemaker forget the failures, so that it tries every node again.
+    fn clear_failures(&self, pacemaker: Pacemaker<'_>, status: &Status) -> Result<()>;
+
+    /// Waits until `check` returns a value. It fails if an action fails that had not in `before`, or if Pacemaker does nothing.
+    fn wait<T>(
+        &self,
+        pacemaker: Pacemaker<'_>,
+        before: &Status,
+        what: &str,
+        check: impl Fn(&Status) -> Option<T>,
+    ) -> Result<T>;
+
+    /// The status once a start or a move that is in progress has finished. Fails as [`Self::check_managed`] does.
+    fn settled_status(&self, pacemaker: Pacemaker<'_>) -> Result<Status>;
+
+    /// Waits until it runs, and returns where.
+    fn wait_started(&self, pacemaker: Pacemaker<'_>, before: &Status) -> Result<String>;
+}
+
+impl Control for Service {
+    fn release_hold(&self, pacemaker: Pacemaker<'_>) -> Result<()> {
+        if self.is_held { hold::release(pacemaker, self) } else { Ok(()) }
+    }
+
+    fn set_role(&self, pacemaker: Pacemaker<'_>, id: &str, role: &str) -> Result<()> {
+        let args = ["--resource", id, "--meta", "--set-parameter", "target-role", "--parameter-value", role];
+        pacemaker.run(Tool::CrmResource, &args).map(drop)
+    }
+
+    fn clear_failures(&self, pacemaker: Pacemaker<'_>, status: &Status) -> Result<()> {
+        if self.failures(status).next().is_none() {
+            return Ok(());
+        }
+        failed_starts::update(pacemaker, self, status)?;
+        for id in self.resources() {
+            pacemaker.run(Tool::CrmResource, &["--cleanup", "--resource", id])?;
+        }
+        Ok(())
+    }
+
+    fn wait<T>(
+        &self,
+        pacemaker: Pacemaker<'_>,
+        before: &Status,
+        what: &str,
+        check: impl Fn(&Status) -> Option<T>,
+    ) -> Result<T> {
+        let began = std::time::Instant::now();
+        let mut idle = palisade_os::Deadline::after(IDLE_TIMEOUT);
+        pacemaker.wait(&format!("'{}' to {what}", self.name), ACTION_TIMEOUT, |status| {
+            if let Some(value) = check(status) {
+                let failed = service::failed_starts::current(self, before);
+                if let Some(node) = self.runs_on(status).filter(|node| failed.contains_key(*node)) {
+                    failed_starts::forget(pacemaker, self, node)?;
+                }
+                return Ok(Some(value));
+            }
+            self.check_no_failure(before, status)
+                .inspect_err(|_| logs::show_recent(pacemaker, self, began.elapsed()))?;
+            if status.instances.iter().any(|instance| !instance.is_settled) {
+                idle = palisade_os::Deadline::after(IDLE_TIMEOUT);
+            } else if idle.is_over() {
+                bail!("'{0}' does not {what}; see 'palisade explain {0}' and 'crm_simulate -sL'", self.name);
+            }
+            Ok(None)
+        })
+    }
+
+    fn settled_status(&self, pacemaker: Pacemaker<'_>) -> Result<Status> {
+        let status = pacemaker.quorate_status()?;
+        self.check_managed(&status)?;
+        let is_changing = self.is_active(&status)
+            || status.instances.iter().any(|one| self.has(&one.id) && !one.is_settled);
+        if self.is_stopped
+            || !is_changing
+            || self.failures(&status).next().is_some()
+            || self.runs_on(&status).is_some()
+        {
+            return Ok(status);
+        }
+        self.wait(pacemaker, &status, "start", |now| self.runs_on(now).map(|_| now.clone()))
+    }
+
+    fn wait_started(&self, pacemaker: Pacemaker<'_>, before: &Status) -> Result<String> {
+        self.wait(pacemaker, before, "start", |status| self.runs_on(status).map(str::to_owned))
+    }
+}

@@ -1,0 +1,32 @@
+//! Interprets the reply to a command that only Palisade's own engine knows.
+
+use anyhow::{Result, anyhow};
+use palisade_control::{ClientError, Command as Request, Payload, Reply};
+use palisade_ui::notice;
+
+use crate::engines;
+
+/// Prints the warnings of a reply, and turns a refusal into an error. `command` is the one of `palisade`, such as `view`.
+pub fn payload(command: &str, resource: &str, reply: Result<Reply, ClientError>) -> Result<Payload> {
+    match reply {
+        Ok(Reply::Ok { payload, warnings }) => {
+            warnings
+                .iter()
+                .for_each(|warning| notice(&format!("palisade {command}: {resource}: {warning}.")));
+            Ok(payload)
+        }
+        Ok(Reply::Refused(refusal)) => Err(anyhow!("{resource}: {}", refusal.info.join(" "))),
+        // An engine closes the connection on a command that it does not know.
+        Ok(Reply::Unsupported { .. }) | Err(ClientError::Closed { .. }) => Err(anyhow!(
+            "{resource}: the engine has exited, or is too old for {command}s; see its log, or run 'palisade upgrade engine {resource}'"
+        )),
+        Err(error @ ClientError::NotRunning { .. }) => {
+            Err(anyhow!("{error}; a {command} needs a resource that is up and not served by kernel DRBD"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub fn call(resource: &str, request: Request) -> Result<Payload> {
+    payload("view", resource, engines::call(resource, request))
+}
