@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use palisade_control::render::plain;
 use palisade_inspect::explain::{self, Explained};
+use palisade_inspect::problem::healthy_disk;
 use palisade_inspect::status::service::Row;
 use palisade_os::clock::unix_time;
 use palisade_os::error::report;
@@ -67,9 +68,9 @@ fn text(one: &Explained) -> String {
             .map_or_else(|| format!("in the state '{state}'"), |node| format!("running on {node}"));
         text = format!("{name}: The service is {state}{end}.\n");
     }
-    if problems.is_empty() && one.state.is_some() {
+    if let Some(state) = one.state.as_ref().filter(|_| problems.is_empty()) {
         let guarantee = if one.guaranteed { " The resource has the guarantee." } else { "" };
-        text += &format!("{name}: {role}, connected to all peers, and UpToDate.{guarantee}\n");
+        text += &format!("{name}: {role}, connected to all peers, and {}.{guarantee}\n", healthy_disk(state));
     }
     for problem in problems {
         let now = unix_time();

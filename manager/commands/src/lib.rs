@@ -39,6 +39,7 @@ pub mod view;
 pub mod volume;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use palisade_remote::{catalog, dry_run};
 use palisade_ui::{journal, notice};
@@ -61,10 +62,17 @@ fn check_spelling<'n>(
         .check()
 }
 
+/// How long a node that is down delays a prompt.
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn needs_confirmation() -> bool {
+    !journal::is_unattended() && !dry_run::is_enabled()
+}
+
 /// Asks for a word, which nobody types by mistake. The answer does not hold for a new volume that takes the name of one of
 /// `volumes` meanwhile.
 fn confirmed(question: &str, word: &str, volumes: &[&str]) -> bool {
-    if journal::is_unattended() || dry_run::is_enabled() {
+    if !needs_confirmation() {
         return true;
     }
     if !palisade_ui::is_interactive() {

@@ -15,6 +15,7 @@ use palisade_os::error::report;
 use palisade_remote::catalog;
 use palisade_ui::errln;
 use palisade_volume::config::{is_local, this_host};
+use palisade_volume::guard;
 use serde::Serialize;
 
 use crate::engines::{Answer, Engines, of_kernel};
@@ -137,6 +138,11 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
             // The command may not have come as far as the configuration.
             None => explained.push(broken(&problem.about.clone(), problem, false)),
         }
+    }
+    for one in explained.iter_mut().filter(|one| one.problems.is_empty() && guard::is_set(&one.name)) {
+        let text = "A restore, a clone or a merge is writing it, and no node can use it until that ends.";
+        let remedy = vec!["palisade job list".to_owned()];
+        one.problems.push(problem::problem(Level::Busy, &one.name, "being written", text.to_owned(), remedy));
     }
     add_causes(views, &mut explained);
     let status: Cluster = LazyCell::new(status::gather_patiently);
@@ -277,5 +283,6 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
         one.problems.splice(..0, pools::problems(&own, &[]));
         one.problems.extend(causes.iter().filter(|cause| cause.is_about(&one.name)).cloned());
         pacemaker.explain(&one.name, &mut one.problems);
+        one.problems.sort_by_key(|problem| problem.short != pools::NOT_MOUNTED);
     }
 }

@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use crate::servers::{
-    Load, NODES, SHORT_TIMEOUTS, add_firewall, fails, healthy, hold_drbdadm, interrupt, plans, power_on,
-    remove_firewall, servers, shell, shows, some_servers, succeeds,
+    Load, NODES, SHORT_TIMEOUTS, add_firewall, answered_after, fails, healthy, hold_drbdadm, interrupt,
+    plans, power_on, remove_firewall, servers, shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -230,11 +230,9 @@ fn a_restored_change_is_not_for_a_namesake() {
     succeeds(&lab, "bob", "palisade volume grow web 20M && test ! -e /etc/drbd.d/mail.res");
 
     // Neither is the answer to a prompt.
-    let asked = "until grep -q Type /root/screen; do sleep 0.1; done";
     let renew = format!("palisade volume delete mail --yes && {mail} alice,charlie");
-    let answer = format!("({asked}; {renew}) >/dev/null; echo mail");
-    let prompt = "script -qefc 'palisade volume delete mail' /root/screen >&2";
-    fails(&lab, "alice", &format!("({answer}) | {prompt}"), &["was created meanwhile"]);
+    let late = answered_after(&renew, "palisade volume delete mail", "mail");
+    fails(&lab, "alice", &late, &["was created meanwhile"]);
     succeeds(&lab, "charlie", "test -e /var/lib/volumes/mail");
 }
 

@@ -79,6 +79,14 @@ pub fn shows(lab: &Lab, node: &str, line: &str, text: &str) {
     });
 }
 
+/// A line that runs `command` on a terminal, and `meanwhile` before it answers the prompt.
+pub fn answered_after(meanwhile: &str, command: &str, answer: &str) -> String {
+    let input = format!(
+        "(until grep -qs Type /root/screen; do sleep 0.1; done; {meanwhile}) >/dev/null; echo {answer}"
+    );
+    format!("rm -f /root/screen; ( {input}) | script -qefc '{command}' /root/screen >&2")
+}
+
 /// Kills a command as soon as it reports a step. The managers do not resume it.
 #[track_caller]
 pub fn interrupt(lab: &Lab, node: &str, command: &str, step: &str) {

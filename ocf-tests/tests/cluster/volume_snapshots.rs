@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    LOOP_DEVICES, NODES, SHORT_TIMEOUTS, create_cluster, fails, healthy, interrupt, power_on, rot, shell,
-    shows, some_servers, succeeds, until,
+    LOOP_DEVICES, NODES, SHORT_TIMEOUTS, answered_after, create_cluster, fails, healthy, interrupt, power_on,
+    rot, shell, shows, some_servers, succeeds, until,
 };
 use palisade_ocf_tests::{Lab, Turn};
 use serde_json::Value;
@@ -93,6 +93,9 @@ fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one(
     power_on(&lab, "bob");
     shows(&lab, "alice", "palisade node catch-up 2>&1", "/var/lib/volumes is not mounted");
     fails(&lab, "bob", &CREATE.replace("web", "other"), &["/var/lib/volumes is not mounted"]);
+    for command in ["doctor --no-ssh | head -1", "explain web | head -1", "status | grep '^bob: /var'"] {
+        shows(&lab, "bob", &format!("palisade {command}"), "/var/lib/volumes is not mounted");
+    }
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "");
     succeeds(&lab, "bob", "mount /var/lib/volumes && palisade node catch-up");
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "web.old\n");
@@ -106,6 +109,21 @@ fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one(
     assert_eq!(digest(&lab, "alice", "web"), new);
     snapshots(&lab, "alice", "restore web old --yes --from alice");
     assert_eq!(digest(&lab, "bob", "web"), old);
+}
+
+#[test]
+fn a_confirmation_does_not_hold_for_a_later_snapshot_with_the_label() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    succeeds(&lab, "alice", &format!("{CREATE} && {SNAPSHOTS} create web x"));
+    let renew = format!("{SNAPSHOTS} delete web x --yes && {SNAPSHOTS} create web x");
+    for (verb, answer) in [("restore", "web"), ("delete", "x")] {
+        let command = format!("{SNAPSHOTS} {verb} web x");
+        fails(&lab, "alice", &answered_after(&renew, &command, answer), &["was taken meanwhile"]);
+        succeeds(&lab, "bob", "test -e /var/lib/volumes/web.x");
+        succeeds(&lab, "alice", &answered_after("true", &command, answer));
+    }
+    succeeds(&lab, "bob", "test ! -e /var/lib/volumes/web.x");
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_api::call;
@@ -24,10 +23,7 @@ use palisade_volume::config::layout::{Layout, is_for_containers};
 use palisade_volume::config::{edit, is_local, load_layout};
 
 use super::{check_no_service, check_unused, degraded, stale_disk};
-use crate::confirmed;
-
-/// How long a node that is down delays the prompt.
-const PROMPT_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::{PROMPT_TIMEOUT, confirmed};
 
 /// Delete a volume and its data from all its nodes
 ///

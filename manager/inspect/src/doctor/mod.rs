@@ -22,6 +22,7 @@ use std::time::Duration;
 use palisade_conf::view::HostView;
 use palisade_control::{ResourceStatus, tiebreaker};
 
+use crate::host::pools;
 use report::Finding;
 
 /// An engine or the kernel answers at once unless it is stuck.
@@ -31,6 +32,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn run(file: Option<&str>, asks_peers: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut setup = configuration::look(file, &mut findings);
+    let unmounted = pools::unmounted(&pools::disks(&setup.views));
+    findings.splice(..0, unmounted.into_iter().map(|problem| Finding::of("pool", problem)));
     let running = running(&mut setup.views, &mut findings);
     let mut voted = tiebreaker::resources();
     voted.retain(|voted| running.iter().all(|status| status.name != voted.name));

@@ -44,7 +44,7 @@ pub fn look(
         let mut problems = problem::of(status);
         pacemaker.explain(name, &mut problems);
         if problems.is_empty() {
-            let text = format!("up, {}, and UpToDate.", status.role);
+            let text = format!("up, {}, and {}.", status.role, problem::healthy_disk(status));
             findings.push(Finding::good(AREA, name, text));
         }
         if status.is_guaranteed() {

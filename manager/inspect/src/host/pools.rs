@@ -1,14 +1,16 @@
 //! Thin pools that are full or soon will be, and backing disks that are gone.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use palisade_conf::HostView;
 use palisade_control::ResourceStatus;
 use palisade_os::human;
-use palisade_volume::storage::{self, Usage};
+use palisade_volume::storage::{self, Usage, pool_mounts};
 
 use crate::problem::{Level, Problem, problem};
+
+pub const NOT_MOUNTED: &str = "pool is not mounted";
 
 const WARNING_PERCENT: u64 = 80;
 
@@ -70,10 +72,34 @@ fn metadata(pool: &Usage) -> Option<Problem> {
     Some(problem(Level::Weak, &format!("pool {}", pool.name), "pool metadata is almost full", text, remedy))
 }
 
+/// The file systems of pools that are not mounted. They cause most other problems of their volumes.
+pub fn unmounted(disks: &[(String, PathBuf)]) -> Vec<Problem> {
+    let causes = BTreeSet::from_iter(missing(disks).filter_map(|(_, path)| why_unmounted(path)));
+    causes.into_iter().map(|text| not_mounted("pools", text)).collect()
+}
+
+fn why_unmounted(disk: &Path) -> Option<String> {
+    pool_mounts::check_mounted(disk).err().map(|why| format!("{why:#}."))
+}
+
+fn not_mounted(about: &str, text: String) -> Problem {
+    let remedy = vec![
+        "palisade node catch-up   # once it is mounted".to_owned(),
+        "palisade drbdadm adjust all   # for the volumes that Pacemaker does not manage".to_owned(),
+    ];
+    problem(Level::Weak, about, NOT_MOUNTED, text, remedy)
+}
+
+fn missing(disks: &[(String, PathBuf)]) -> impl Iterator<Item = &(String, PathBuf)> {
+    disks.iter().filter(|(_, path)| path.try_exists().is_ok_and(|exists| !exists))
+}
+
 /// An engine keeps using a file that was deleted, so nothing else shows the loss before the next start.
 pub fn missing_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
-    let missing = disks.iter().filter(|(_, path)| path.try_exists().is_ok_and(|exists| !exists));
     let of = |(name, path): &(String, PathBuf)| {
+        if let Some(text) = why_unmounted(path) {
+            return not_mounted(name, text);
+        }
         let text = format!(
             "The backing disk {} does not exist. Its pool may not be mounted or active.",
             path.display()
@@ -87,7 +113,7 @@ pub fn missing_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
         ];
         problem(Level::Weak, name, "backing disk is missing", text, remedy)
     };
-    missing.map(of).collect()
+    missing(disks).map(of).collect()
 }
 
 pub fn not_responding() -> Problem {

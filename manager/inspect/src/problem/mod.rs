@@ -8,6 +8,13 @@ mod resource;
 mod roster;
 mod scrub;
 mod site;
+
+/// The disks of a resource that has no problem.
+pub fn healthy_disk(status: &ResourceStatus) -> &'static str {
+    let is_client = !status.devices.is_empty() && status.devices.iter().all(|device| device.client);
+    if is_client { "diskless as configured" } else { "UpToDate" }
+}
+
 #[cfg(test)]
 mod tests;
 

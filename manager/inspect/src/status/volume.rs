@@ -348,7 +348,9 @@ impl<'r> Evidence<'r> {
             }
             let disks = state.and_then(|state| state.history.as_ref());
             let of_disk = disks.and_then(|history| history.disks.values().map(|(_, since)| *since).max());
-            of_disk.or_else(|| Some(history.peers.get(&host.id.try_into().ok()?)?.since))
+            // The leader may not have noticed the loss yet.
+            let peer = || history.peers.get(&host.id.try_into().ok()?).filter(|peer| !peer.together);
+            of_disk.or_else(|| Some(peer()?.since))
         };
         missing.filter_map(of).min()
     }
@@ -675,6 +677,16 @@ mod tests {
         }
         let volume = Volume::of(&reports.each_ref(), &["alice", "bob"].into()).unwrap();
         assert_eq!((volume.current_copies, volume.since), (1, Some(90)));
+    }
+
+    #[test]
+    fn a_loss_does_not_date_from_the_last_connection() {
+        let mut report = healthy(0);
+        let state = report.state.as_mut().unwrap();
+        lose(state, 1);
+        state.history = serde_json::from_str(r#"{"peers": {"1": {"together": true, "since": 90}}}"#).unwrap();
+        let volume = Volume::of(&[&report], &["alice"].into()).unwrap();
+        assert_eq!((volume.current_copies, volume.since), (1, None));
     }
 
     fn judged(

@@ -2,12 +2,13 @@
 
 use anyhow::{Result, anyhow, bail};
 use palisade_node::snapshot::{Change, Task};
-use palisade_remote::view::{View, find_layout, report_pending};
+use palisade_remote::view::{View, report_pending};
 use palisade_remote::{catalog, dry_run};
 use palisade_ui::{Errors, outln};
 use palisade_volume::config::layout::check_name;
 use palisade_volume::storage::snapshots::Snapshot;
 
+use super::known::Known;
 use super::{Named, copies, publish};
 use crate::confirmed;
 
@@ -28,7 +29,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let Named { name, label } = &args.snapshot;
-    find_layout(name, &[])?;
+    let known = Known::before_prompt(&args.snapshot, args.yes)?;
     let question =
         format!("This destroys snapshot '{label}' of '{name}' on all nodes. Type the label to confirm");
     if !args.yes && !confirmed(&question, label, &[name]) {
@@ -57,6 +58,7 @@ pub fn run(args: &Args) -> Result<()> {
         }
         found => found?,
     };
+    known.check(&copies)?;
     let mounted =
         copies.iter().flat_map(|(node, copy)| copy.mounts.iter().map(move |at| (node, at.display())));
     let hint = format!("run 'palisade snapshots unmount {name} {label}' there");

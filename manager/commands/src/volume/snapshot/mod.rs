@@ -7,6 +7,7 @@
 //! | [`schedule`] | stores a schedule, and runs it |
 //! | [`source`] | chooses the replica whose snapshot is restored |
 //! | [`copy`] | gives them to a new replica |
+//! | [`known`] | keeps a confirmation from applying to a later snapshot |
 //! | [`last_copy`] | finds those that would leave with a replica |
 //!
 //! [`palisade_node::snapshot`] runs on each node, and [`palisade_volume::storage::snapshots`] has what differs between LVM, ZFS and files.
@@ -15,6 +16,7 @@ pub mod attach;
 mod compare;
 pub(crate) mod copy;
 pub mod delete;
+mod known;
 pub(crate) mod last_copy;
 pub mod list;
 pub mod mount;

@@ -5,6 +5,7 @@ use palisade_remote::attempt;
 use palisade_remote::view::{View, find_layout, lock_holder};
 use palisade_volume::guard::restore::Kind;
 
+use super::known::Known;
 use super::{Named, copies, source};
 use crate::volume::restore::{self, Options, Request, new_volume};
 
@@ -32,11 +33,13 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(new) = &args.options.new {
         return as_new(args, &request, new);
     }
+    let known = Known::before_prompt(&args.snapshot, args.options.yes)?;
     let view = restore::confirm(&request, name, &lock_holder(&format!("snapshots restore {name}"), name))?;
     if args.options.abandon {
         return restore::abandon(&request, &view);
     }
     let copies = copies(&view, label)?;
+    known.check(&copies)?;
     restore::in_place(&request, &view, |check| source::choose(&view, copies, args.from.as_deref(), check))
         .map(drop)
 }
