@@ -137,6 +137,9 @@ pub fn run(args: &Args) -> Result<Finished> {
         let _ = Node::connect(host, CONNECT_TIMEOUT).and_then(|node| node.request::<()>(&task));
     }
     outln!("{name}: recovered from {}", backup.describe());
+    notice(&format!(
+        "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups never expire, and need their ID."
+    ));
     Ok(finished)
 }
 

@@ -116,7 +116,7 @@ impl Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
-    let view = View::lock_via(name, &args.via, &[], &lock_holder("setup", name))?;
+    let view = View::lock_via(name, &args.via, &[], &lock_holder("set", name))?;
     let mut settings = Survey::of(&view).stored.map(|(settings, _)| settings);
     if args.changes_any() {
         view.check_may_change()?;

@@ -178,7 +178,8 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
         created.guest_files =
             installed.into_iter().filter(|(_, is_new)| *is_new).map(|(node, _)| node).collect();
         if let Some((at, fstype)) = &question.filesystem {
-            notice(&format!("{}: preparing the file system and the data", plan.first));
+            let kept = if created.volume { "" } else { "; existing data is kept" };
+            notice(&format!("{}: preparing the file system and the data{kept}", plan.first));
             let task = Task::Service(local::Task::Prepare(Preparation {
                 name: name.clone(),
                 kind: question.kind.clone(),

@@ -24,6 +24,7 @@ use palisade_remote::nodes::{Absent, Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::view::{self, lock_holder};
 use palisade_remote::{catalog, dry_run, leftovers};
+use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::edit::{self, Edit};
 use palisade_volume::config::is_local;
@@ -306,7 +307,18 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
             Task::CheckFilesystem { name: args.name.clone(), kind: kind.clone(), at: args.mount.clone() };
         reasons.extend(user.request::<()>(&check).err());
     }
-    reasons.ok(placement::check_fenceable(&args.name, &args.nodes(), facts.iter().map(|(_, facts)| facts)));
+    let fenceable =
+        |hosts| placement::check_fenceable(&args.name, hosts, facts.iter().map(|(_, facts)| facts));
+    let (present, late) = (args.nodes(), BTreeSet::from_iter(args.late.iter().map(|late| late.host.clone())));
+    let all = &present | &late;
+    reasons.ok(fenceable(&present).or_else(|_| {
+        fenceable(&all)?;
+        bail!(
+            "this cluster uses fence_palisade, which cannot fence '{}' without {}; name other nodes, or wait until all are up",
+            args.name,
+            listed(&late)
+        )
+    }));
     let layout = match begun {
         Some((node, begun)) => resumed(args, node, begun).and_then(|layout| {
             let mut conflicts = placement::taken_since(&facts);

@@ -341,6 +341,11 @@ impl Join {
                     "{host}: {} is too small for '{name}'; if it is its old disk from before a grow, remove it, and it is created again",
                     path.display()
                 ),
+                None if facts.disk.iter().flatten().any(|disk| disk.is_taken && disk.user.is_none()) => {
+                    Errors::from(why)
+                        .and(anyhow!("if {host} had '{name}' before, that may be the copy which it has kept"))
+                        .into()
+                }
                 None => why,
             }))
         });
