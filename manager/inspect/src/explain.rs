@@ -244,6 +244,7 @@ const POOLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Adds to the problems of each resource what causes them on this host, or follows from them.
 fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let states: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
+    let entries = catalog::known();
     let found = [
         pools::missing_disks(&pools::disks(views)),
         devices::problems(&states),
@@ -252,7 +253,8 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
         space::of_volumes(&states),
         schedules::of_snapshots(),
         schedules::of_backups(&states),
-        host::policies::problems(&catalog::known(), views),
+        files::lost(&entries, views),
+        host::policies::problems(&entries, views),
     ];
     for problem in found.into_iter().flatten() {
         if let Some(one) = explained.iter_mut().find(|one| problem.is_about(&one.name)) {

@@ -149,6 +149,19 @@ pub fn mounts(device: &Path) -> Result<Vec<Mount>> {
     Ok(mounts::current()?.into_iter().filter(|mount| mount.is_on(rdev)).filter(is_visible).collect())
 }
 
+/// Where a device has a file system that has shut down. XFS stays mounted after an I/O error, but [`mounts`] cannot see it.
+pub fn dead_mount(device: &Path) -> Option<PathBuf> {
+    let rdev = fs::metadata(device).ok()?.rdev();
+    let is_dead =
+        |point: &PathBuf| fs::metadata(point).is_err_and(|why| why.raw_os_error() == Some(nix::libc::EIO));
+    mounts::current()
+        .ok()?
+        .into_iter()
+        .filter(|mount| mount.is_on(rdev))
+        .map(|mount| mount.mount_point)
+        .find(is_dead)
+}
+
 /// Flushes and freezes the file system of a volume. Returns the mount point to [`thaw`], if there is one.
 pub fn freeze(name: &str) -> Result<Option<String>> {
     let Some(device) = find_device(name)? else { return Ok(None) };

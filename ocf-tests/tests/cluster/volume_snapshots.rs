@@ -112,6 +112,29 @@ fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one(
 }
 
 #[test]
+fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_system() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    let create = "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie";
+    let mount = "TEST_DIR=1 TEST_DEV=1 QA_CHECK_FS=1 mkfs.xfs -q /dev/drbd100 && mount /dev/drbd100 /mnt";
+    succeeds(&lab, "alice", &format!("{create} && {mount} && {SNAPSHOTS} schedule web --every 1d --keep 1"));
+    let (timer, file) = ("palisade-snapshots.timer", "/etc/drbd.d/web.res");
+    for (fault, report, repair) in [
+        (format!("systemctl stop {timer}"), "is stopped", format!("systemctl start {timer}")),
+        (format!("mv {file} /root"), "web.res is missing", format!("mv /root/web.res {file}")),
+        ("xfs_io -xc shutdown /mnt".into(), "has shut down", "umount /mnt && mount /dev/drbd100 /mnt".into()),
+    ] {
+        healthy(&lab, "bob");
+        succeeds(&lab, "alice", &fault);
+        shows(&lab, "bob", "palisade status", report);
+        shows(&lab, "alice", "palisade explain web", report);
+        shows(&lab, "alice", "palisade doctor --no-ssh", report);
+        succeeds(&lab, "alice", &repair);
+    }
+    healthy(&lab, "bob");
+}
+
+#[test]
 fn a_confirmation_does_not_hold_for_a_later_snapshot_with_the_label() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);

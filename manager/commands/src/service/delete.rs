@@ -1,6 +1,7 @@
 //! `palisade service delete`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_control::ResourceStatus;
@@ -10,8 +11,9 @@ use palisade_node::service::constraints::{check_unshared, constraints};
 use palisade_node::service::in_cluster::{self, Service};
 use palisade_node::service::{self as local, Intent, settings};
 use palisade_node::state;
+use palisade_os::Deadline;
 use palisade_remote::enrol::Parties;
-use palisade_remote::nodes::{Absent, Node, Nodes, is_unsupported};
+use palisade_remote::nodes::{self, Absent, Node, Nodes, is_unsupported};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::Control;
@@ -23,6 +25,8 @@ use palisade_volume::config::edit::Edit;
 use palisade_volume::config::layout::check_name;
 
 use crate::volume;
+
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Stop a service and remove it from the cluster; its volume and data are kept
 ///
@@ -99,6 +103,7 @@ pub fn run(args: &Args) -> Result<()> {
             view.postpone(&format!("delete the service {name}"), Action::Update(update))?;
         }
         everywhere(&nodes, local::Task::TakeBack(name.clone()))?;
+        wait_available(&nodes, name);
     }
     everywhere(&nodes, local::Task::RemoveIntent(name.clone()))?;
     match args.delete_volume {
@@ -113,6 +118,18 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Pacemaker has stopped the volume, so its nodes have to connect again. If they do not, `palisade status` says why.
+fn wait_available(nodes: &Nodes, name: &str) {
+    let deadline = Deadline::after(RECONNECT_TIMEOUT);
+    let is_connected = |state: &ResourceStatus| {
+        let mut peers = state.connections.iter().filter(|peer| nodes.has(&peer.name));
+        !view::is_cut_off(state) && peers.all(|peer| state::is_connected(state, &peer.name))
+    };
+    for node in nodes.sessions.iter().filter(|node| matches!(nodes::state(node, name), Ok(Some(_)))) {
+        let _ = volume::wait(node, name, "its peers", Some(deadline.left()), is_connected);
+    }
 }
 
 /// Whether an earlier run of this command has done all the work.

@@ -170,7 +170,7 @@ fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {
         outln!("{name}: the file system at {at} on {node} now fills the volume");
     } else {
         notice(
-            "The volume is not mounted directly. Grow what is on it, such as LUKS, LVM or a file system, with its own tools.",
+            "The volume is not mounted directly. To grow a file system on it, mount that and repeat the command; LUKS and LVM need their own tools.",
         );
     }
     Ok(())

@@ -78,7 +78,7 @@ fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Result<()> 
 }
 
 /// Waits until the state of a volume on a node is as wanted.
-fn wait(
+pub(crate) fn wait(
     node: &Node,
     name: &str,
     what: &str,

@@ -3,9 +3,10 @@
 use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
 use palisade_node::leftover;
+use palisade_remote::catalog;
 
 use super::report::Finding;
-use crate::host::{boot, devices, exports, leftovers, links, pools, records, services, space};
+use crate::host::{boot, devices, exports, files, leftovers, links, pools, records, services, space};
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let running: Vec<&ResourceStatus> = running.iter().collect();
@@ -16,6 +17,7 @@ pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<F
         ("device", devices::problems(&running)),
         ("export", exports::problems(views)),
         ("service", services::problems()),
+        ("configuration", files::lost(&catalog::known(), views)),
         ("record", records::problems()),
         ("record", leftovers::problems(views, &leftover::deletions(None))),
         ("flapping", links::flapping(&running)),

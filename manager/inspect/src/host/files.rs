@@ -1,10 +1,12 @@
-//! A resource file that `palisade volume` wrote and that differs between nodes, as after an edit or a restore on one of them.
+//! A resource file that `palisade volume` wrote and that is missing or differs between nodes, as after an edit or a restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use palisade_conf::Config;
+use palisade_conf::{Config, HostView};
+use palisade_control::socket_path;
 use palisade_node::inventory;
-use palisade_volume::config::edit;
+use palisade_record::volume::Volume;
+use palisade_volume::config::{edit, is_local};
 
 use crate::problem::{Level, Problem, problem};
 
@@ -63,4 +65,18 @@ pub fn omission(name: &str, other: &str, node: &str) -> Problem {
         format!("{node}# palisade volume delete {name}   # if {node} was removed from the volume"),
     ];
     problem(Level::Weak, name, OMITTED, text, remedy)
+}
+
+/// The volumes in the record that run on this node, and whose file is gone. They would not start again.
+pub fn lost(entries: &[Volume], views: &[HostView]) -> Vec<Problem> {
+    let configured = BTreeSet::from_iter(views.iter().map(|view| &view.resource));
+    let of = |Volume { name, nodes, .. }: &Volume| {
+        let (path, other) = (inventory::file_of(name), nodes.iter().find(|node| !is_local(node))?);
+        let is_lost = nodes.iter().any(|node| is_local(node)) && socket_path(name).exists() && !path.exists();
+        let text =
+            format!("'{name}' runs here, but {} is missing, so it would not start again.", path.display());
+        let remedy = vec![format!("scp -p {other}:{0} {0}", path.display())];
+        is_lost.then(|| problem(Level::Weak, name, "resource file is missing", text, remedy))
+    };
+    entries.iter().filter(|entry| !configured.contains(&entry.name)).filter_map(of).collect()
 }

@@ -62,7 +62,12 @@ pub fn of_snapshots() -> Vec<Problem> {
             vec!["palisade snapshots run".to_owned()],
         )
     };
-    schedule::failures().into_iter().map(failed).collect()
+    let stopped = |name: String| {
+        let text = format!("This node takes no scheduled snapshots, because {} is stopped.", schedule::TIMER);
+        let remedy = vec![format!("systemctl enable --now {}", schedule::TIMER)];
+        problem(Level::Weak, &name, "snapshot timer is stopped", text, remedy)
+    };
+    schedule::failures().into_iter().map(failed).chain(schedule::stopped().into_iter().map(stopped)).collect()
 }
 
 /// As far as this node knows.

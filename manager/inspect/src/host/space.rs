@@ -1,8 +1,11 @@
-//! File systems that are full or read-only: those on the volumes, and those with the state of the node.
+//! File systems that are full, read-only or shut down: those on the volumes, and those with the state of the node.
+
+use std::path::PathBuf;
 
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 use palisade_control::{ResourceStatus, Role};
+use palisade_node::example::shell_word;
 use palisade_node::filesystem::{self, FULL_BYTES, usage};
 use palisade_node::service::in_cluster::Service;
 use palisade_os::human;
@@ -34,10 +37,25 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
         let text = format!("{at} is {percent} % full ({} free).", human::size(free));
         Some(problem(level, name, short, text, vec![format!("palisade volume grow {name} SIZE")]))
     };
+    let dead = |name: &str, at: PathBuf| {
+        let at = at.to_string_lossy();
+        let text = format!("The file system at {at} has shut down after an error; see 'journalctl -k'.");
+        let remedy = match services.iter().any(|one| one.name == name) {
+            true => format!("palisade service restart {name}"),
+            false => format!("umount {}   # then mount it again", shell_word(&at)),
+        };
+        problem(Level::Bad, name, "file system has shut down", text, vec![remedy])
+    };
     let primaries = running.iter().filter(|state| state.role == Role::Primary);
     let devices = primaries.flat_map(|state| state.devices.iter().map(|device| (&state.name, device.minor)));
-    let mounted = |minor| filesystem::mounts(format!("/dev/drbd{minor}").as_ref()).ok()?.into_iter().next();
-    devices.filter_map(|(name, minor)| of(name, mounted(minor)?)).collect()
+    let of_device = |(name, minor): (&String, u32)| {
+        let device = PathBuf::from(format!("/dev/drbd{minor}"));
+        match filesystem::mounts(&device).ok()?.into_iter().next() {
+            Some(mount) => of(name, mount),
+            None => filesystem::dead_mount(&device).map(|at| dead(name, at)),
+        }
+    };
+    devices.filter_map(of_device).collect()
 }
 
 /// One problem at most, because the directories usually share a file system.

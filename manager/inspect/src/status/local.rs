@@ -270,6 +270,7 @@ pub fn report(timeout: Duration) -> Report {
     missing_disks.retain(|problem| views.iter().any(|view| problem.is_about(&view.resource)));
     let entries = catalog::known();
     let found = [
+        host::files::lost(&entries, &views),
         host::policies::problems(&entries, &views),
         pools::problems(&usage, &running),
         missing_disks,

@@ -9,12 +9,12 @@ use palisade_volume::storage::snapshots::Snapshot;
 use palisade_volume::store::{Damaged, Store};
 use serde::{Deserialize, Serialize};
 
-use crate::schedule;
 use crate::schedule::retention::Kept;
+use crate::{schedule, tool};
 
 pub const SCHEDULES: Store = Store("/var/lib/palisade/schedules");
 
-const TIMER: &str = "palisade-snapshots.timer";
+pub const TIMER: &str = "palisade-snapshots.timer";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
@@ -47,6 +47,13 @@ pub fn failures() -> Vec<(String, String)> {
     let failure =
         |Schedule { volume, .. }| file::read_text(&failure_path(&volume), 64 << 10).map(|why| (volume, why));
     SCHEDULES.all().into_iter().filter_map(failure).collect()
+}
+
+/// The volumes whose schedule does not run on this node, because the timer is stopped.
+pub fn stopped() -> Vec<String> {
+    let names = SCHEDULES.names();
+    let is_stopped = !names.is_empty() && tool::has_units() && !tool::unit_is("is-active", TIMER);
+    if is_stopped { names } else { Vec::new() }
 }
 
 pub fn read(name: &str) -> Result<Option<Schedule>> {

@@ -133,7 +133,11 @@ fn a_service_is_created_whole_or_not_at_all() {
     fails(&lab, "alice", "palisade service delete app --delete-volume db", &["nothing was removed"]);
     plans(&lab, "alice", "palisade service delete app --delete-volume app", "deleted with all its data");
     interrupt(&lab, "alice", "palisade service delete app", "stopping app");
-    succeeds(&lab, "alice", "palisade service delete app");
+    succeeds(
+        &lab,
+        "alice",
+        "palisade service delete app && ! palisade drbdadm cstate app | grep -v Connected",
+    );
     succeeds(
         &lab,
         "alice",

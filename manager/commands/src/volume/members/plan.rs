@@ -172,7 +172,10 @@ impl Plan {
             hosts.remove(host);
             let is_moved = request.changes_cluster && view.is_service();
             if view.state(host).is_some_and(|state| state.role == Role::Primary) && !is_moved {
-                let how = if view.is_service() {
+                let absent = view.absent_replicas();
+                let how = if view.is_service() && !absent.is_empty() {
+                    format!("wait for {}, and run 'palisade service move {name}'", listed(absent))
+                } else if view.is_service() {
                     format!("run 'palisade service move {name}'")
                 } else {
                     "move its workload to another node".to_owned()
