@@ -138,7 +138,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     }
     outln!("{name}: recovered from {}", backup.describe());
     notice(&format!(
-        "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups never expire, and need their ID."
+        "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups stay until 'palisade backup delete', and 'restore' and 'verify' need their ID."
     ));
     Ok(finished)
 }

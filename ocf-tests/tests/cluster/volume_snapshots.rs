@@ -132,6 +132,13 @@ fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_sys
         succeeds(&lab, "alice", &repair);
     }
     healthy(&lab, "bob");
+
+    // The moment for which a command suspends I/O is no problem.
+    let tasks = r#"echo '{"Lock":{"who":"test","volumes":["web"]}}'; echo '{"Suspend":{"name":"web"}}'"#;
+    let until_asked = "until pgrep -f '^palisade status'; do sleep 0.05; done >/dev/null; sleep 0.7";
+    let suspended = "until palisade drbdadm status web | grep -q suspended:user; do sleep 0.05; done";
+    let session = format!("({tasks}; {until_asked}) | palisade volume serve");
+    succeeds(&lab, "alice", &format!("{session} & {suspended}; palisade status --timeout 60"));
 }
 
 #[test]

@@ -84,7 +84,8 @@ fn why_unmounted(disk: &Path) -> Option<String> {
 
 fn not_mounted(about: &str, text: String) -> Problem {
     let remedy = vec![
-        "palisade node catch-up   # once it is mounted".to_owned(),
+        "mount --all   # or mount only that file system".to_owned(),
+        "palisade node catch-up".to_owned(),
         "palisade drbdadm adjust all   # for the volumes that Pacemaker does not manage".to_owned(),
     ];
     problem(Level::Weak, about, NOT_MOUNTED, text, remedy)

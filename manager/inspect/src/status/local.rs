@@ -14,7 +14,8 @@ use palisade_node::intent::being_created;
 use palisade_node::overview::Overview;
 use palisade_node::pacemaker::{Call, Tool};
 use palisade_node::service::in_cluster::Service;
-use palisade_node::{cib, fence, leftover, manager, pending};
+use palisade_node::tool::POLL_INTERVAL;
+use palisade_node::{cib, fence, leftover, lock, manager, pending};
 use palisade_os::Deadline;
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
@@ -245,7 +246,7 @@ pub fn report(timeout: Duration) -> Report {
     let disks = pools::disks(&views);
     let usage =
         in_background(move || (pools::usage(&disks), pools::unmounted(&disks), pools::missing_disks(&disks)));
-    let mut resources = resources(&views, timeout);
+    let mut resources = unpaused_resources(&views, timeout);
     // Each would count as a second volume of its name, and an unavailable one.
     for removal in leftovers::removals(resources.iter().filter_map(|resource| resource.state.as_ref())) {
         if let Some(index) = resources.iter().position(|resource| removal.is_about(&resource.name)) {
@@ -370,6 +371,20 @@ pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || sender.send(work()));
     receiver
+}
+
+/// A snapshot, a clone or a backup suspends I/O for a moment. That is reported only if it lasts.
+fn unpaused_resources(views: &[HostView], timeout: Duration) -> Vec<Resource> {
+    let deadline = Deadline::after(timeout / 2);
+    loop {
+        let all = resources(views, timeout);
+        let mut paused =
+            all.iter().filter(|one| one.state.as_ref().is_some_and(|state| state.suspended_user));
+        if deadline.is_over() || !paused.any(|one| lock::busy_volumes()(&one.name)) {
+            return all;
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
 }
 
 fn resources(views: &[HostView], timeout: Duration) -> Vec<Resource> {

@@ -344,11 +344,10 @@ impl Join {
                     "{host}: {} is too small for '{name}'; if it is its old disk from before a grow, remove it, and it is created again",
                     path.display()
                 ),
-                None if facts.disk.iter().flatten().any(|disk| disk.is_taken && disk.user.is_none()) => {
-                    Errors::from(why)
-                        .and(anyhow!("if {host} had '{name}' before, that may be the copy which it has kept"))
-                        .into()
-                }
+                None if let Some(Ok(found @ PlannedDisk { is_taken: true, user: None, .. })) = &facts.disk => anyhow!(
+                    "{host}: {} already exists, perhaps as the copy that it kept when it left '{name}'; use another --pool, or rename that disk if nothing uses it",
+                    found.disk.path().display()
+                ),
                 None => why,
             }))
         });
