@@ -12,6 +12,7 @@
 #include <stddef.h>
 #include <stdio.h>
 #include <sys/syscall.h>
+#include <sys/timerfd.h>
 #include <time.h>
 #include <valgrind/callgrind.h>
 
@@ -19,6 +20,7 @@
 #define PAYLOAD_MIN 2048
 #define SECOND_NS 1000000000L
 #define SLICE_NS 10000000
+#define LATE_NS 1000000
 #define READING_NS 2000
 
 void *__libc_malloc(size_t size);
@@ -28,7 +30,8 @@ void *__memmove_chk(void *to, const void *from, size_t len, size_t room);
 
 /* Valgrind runs one thread at a time. */
 static unsigned long allocations, copied, wakeups, added_calls;
-static long now_ns;
+static long now_ns, tick_ns = LONG_MAX;
+static int tick_fd;
 static long (*real_syscall)(long, ...);
 
 void *malloc(size_t size)
@@ -58,6 +61,36 @@ void *memmove(void *to, const void *from, size_t len)
 
 void *memcpy(void *to, const void *from, size_t len) __attribute__((alias("memmove")));
 
+static long real_ns(void)
+{
+	struct timespec real;
+
+	added_calls++;
+	real_syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &real);
+	return real.tv_sec * SECOND_NS + real.tv_nsec;
+}
+
+/* The engine's tick follows the clock below too. */
+int timerfd_settime(int fd, int flags, const struct itimerspec *new, struct itimerspec *old)
+{
+	const struct itimerspec never = { 0 };
+
+	tick_fd = fd;
+	tick_ns = now_ns + new->it_value.tv_sec * SECOND_NS + new->it_value.tv_nsec;
+	return real_syscall(SYS_timerfd_settime, fd, flags, &never, old);
+}
+
+static void expire_tick(void)
+{
+	const struct itimerspec now = { .it_value.tv_nsec = 1 };
+
+	if (now_ns < tick_ns)
+		return;
+	tick_ns = LONG_MAX;
+	added_calls++;
+	real_syscall(SYS_timerfd_settime, tick_fd, 0, &now, NULL);
+}
+
 /*
  * Debian 12's valgrind lets no other thread run, and delivers no signal, while one waits in io_uring_enter(2). So wait in
  * slices, and yield between them. The counts leave out what that adds.
@@ -69,15 +102,23 @@ static long wait_in_slices(long ring, const struct __kernel_timespec *limit)
 	do {
 		struct __kernel_timespec slice = { .tv_nsec = left < SLICE_NS ? left : SLICE_NS };
 		struct io_uring_getevents_arg argument = { .ts = (unsigned long)&slice };
+		long began;
 
 		sched_yield();
+		expire_tick();
+		began = real_ns();
 		added_calls += 2;
 		if (real_syscall(SYS_io_uring_enter, ring, 0, 1, IORING_ENTER_GETEVENTS | IORING_ENTER_EXT_ARG, &argument,
 				 sizeof(argument)) == 0)
 			return 0;
-		now_ns += slice.tv_nsec;
-		left -= SLICE_NS;
-	} while (errno == ETIME && left > 0);
+		if (errno != ETIME)
+			return -1;
+		/* A slice that ends late was not idle: the other engine had the CPU. */
+		if (real_ns() - began < slice.tv_nsec + LATE_NS) {
+			now_ns += slice.tv_nsec;
+			left -= SLICE_NS;
+		}
+	} while (left > 0);
 	return -1;
 }
 
@@ -122,11 +163,8 @@ static void dump(int signal)
 
 __attribute__((constructor)) static void install(void)
 {
-	struct timespec real;
-
 	real_syscall = dlsym(RTLD_NEXT, "syscall");
-	real_syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &real);
 	/* An hour ahead, so that no deadline that a thread gives the kernel has passed already. */
-	now_ns = (real.tv_sec + 3600) * SECOND_NS;
+	now_ns = real_ns() + 3600 * SECOND_NS;
 	signal(SIGUSR2, dump);
 }
