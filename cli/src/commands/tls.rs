@@ -1,12 +1,15 @@
 //! `palisade cluster tls`.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, anyhow};
 use palisade_commands::tls::issue;
 use palisade_commands::tls::show::reports;
 use palisade_tls::check::Report;
 use palisade_tls::date;
-use palisade_ui::{outln, print};
+use palisade_ui::print;
 
+use super::json;
 use crate::outcome;
 
 /// Create, renew and inspect certificates for encrypted connections ('tls yes')
@@ -53,10 +56,7 @@ struct Show {
 fn show(args: &Show) -> Result<()> {
     let (reports, mut reasons) = reports(args.ssh)?;
     if args.json {
-        let text = serde_json::to_string_pretty(
-            &reports.iter().cloned().collect::<std::collections::BTreeMap<_, _>>(),
-        );
-        outln!("{}", text?);
+        print(&json(&BTreeMap::from_iter(reports.iter().cloned()))?);
     } else {
         reports.iter().for_each(|(node, report)| print(&text(node, report)));
     }

@@ -46,7 +46,7 @@ fn text(report: &Report) -> String {
     };
     format!(
         "{name}: moved from {from} to {to} and back\n{measured}\n\
-             A power cut adds {detection} until Corosync detects it (token {token}, consensus {consensus}).\n\
-             It also needs fencing and crash recovery in place of a clean stop; the drill tests neither.\n"
+         A power cut adds {detection} until Corosync detects it (token {token}, consensus {consensus}).\n\
+         It also needs fencing and crash recovery in place of a clean stop; the drill tests neither.\n"
     )
 }

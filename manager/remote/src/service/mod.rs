@@ -33,7 +33,7 @@ pub trait Control {
         check: impl Fn(&Status) -> Option<T>,
     ) -> Result<T>;
 
-    /// The status once a start or a move that is in progress has finished. Fails as [`Self::check_managed`] does.
+    /// The status once a start or a move that is in progress has finished. Fails as [`Service::check_managed`] does.
     fn settled_status(&self, pacemaker: Pacemaker<'_>) -> Result<Status>;
 
     /// Waits until it runs, and returns where.
