@@ -9,10 +9,10 @@ import json
 import re
 import subprocess
 import time
-import xml.etree.ElementTree as ElementTree
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
+from xml.etree import ElementTree
 
 HERE = Path(__file__).resolve().parent
 TOP = HERE.parent

@@ -53,7 +53,7 @@ impl Status {
     }
 
     fn identity(&self) -> String {
-        self.main().map(|main| main.identity()).unwrap_or_default()
+        self.main().map_or_default(|main| main.identity())
     }
 
     fn main(&self) -> Option<Process> {

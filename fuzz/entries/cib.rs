@@ -20,7 +20,7 @@ pub fn cib(input: &[u8]) {
     for found in cib.promotables_of_drbd("r0") {
         assert_eq!(cib.parameter(found.primitive, "drbd_resource"), Some("r0"));
     }
-    let constraints = cib.configuration("constraints").map(|all| all.children.clone()).unwrap_or_default();
+    let constraints = cib.configuration("constraints").map_or_default(|all| all.children.clone());
     for constraint in constraints {
         let Some(have) = Location::read(&constraint) else { continue };
         assert!(have.means_the_same_as(&have));

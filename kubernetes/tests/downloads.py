@@ -23,7 +23,7 @@ def grpc() -> Path:
     """Returns a directory with gRPC's own implementation for Python, and the messages of CSI."""
     def create(path: Path) -> None:
         run(sys.executable, "-m", "venv", "--clear", path)
-        run(path / "bin/pip", "install", "--no-compile", "--target", path / "modules", "grpcio-tools==1.76.0", "grpcio==1.76.0")
+        run(path / "bin/pip", "install", "--no-compile", "--target", path / "modules", "grpcio-tools==1.86.1", "grpcio==1.86.1")
         run(sys.executable, "-m", "grpc_tools.protoc", f"-I{TOP}/kubernetes/csi/proto", f"--python_out={path}/modules", "csi.proto",
             PYTHONPATH=f"{path}/modules")
 

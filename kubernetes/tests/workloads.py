@@ -132,7 +132,7 @@ def failed_mounts(writer: Writer) -> None:
                   "systemctl kill -s KILL 'palisaded@*'"):
         starts = writer.starts()
         on(writer.next_write().node, fault)
-        until("a new start", lambda: writer.starts() > starts, 90)
+        until("a new start", lambda starts=starts: writer.starts() > starts, 90)
         writer.next_write(seconds=90)
         wait_redundant()
     passed("a pod is replaced after its file system has shut down, and after its engine and guard were killed")
@@ -142,7 +142,7 @@ def one_link(writer: Writer) -> None:
     for other in sorted(set(NODES) - {node := writer.next_write().node}):
         starts, blocks = writer.starts(), writer.next_write().blocks
         lab("partition", node, "|", other)
-        until("60 more blocks", lambda: writer.next_write().blocks > blocks + 60)
+        until("60 more blocks", lambda blocks=blocks: writer.next_write().blocks > blocks + 60)
         lab("heal")
         wait_redundant()
         assert writer.starts() == starts

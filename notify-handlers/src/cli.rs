@@ -152,7 +152,7 @@ fn status(json: bool, paths: &Paths) -> anyhow::Result<bool> {
     if let Some(error) = broken {
         println!("               {error}");
     }
-    let age = oldest.map(|time| format!(", oldest {}", ago(time))).unwrap_or_default();
+    let age = oldest.map_or_default(|time| format!(", oldest {}", ago(time)));
     println!(
         "spool          {} waiting{age}, {} refused, {} damaged",
         usage.events, usage.refused, usage.damaged

@@ -295,7 +295,7 @@ impl<'a> Deliverer<'a> {
     fn done(&mut self, name: &str, sink: &str, result: &Delivered, took_ms: u64) {
         let backoff = self.backoffs.entry(sink.to_owned()).or_default();
         backoff.busy = false;
-        let subject = self.entries.get(name).map(|entry| entry.event.subject.clone()).unwrap_or_default();
+        let subject = self.entries.get(name).map_or_default(|entry| entry.event.subject.clone());
         match result {
             Ok(note) => {
                 (backoff.failures, backoff.until) = (0, None);

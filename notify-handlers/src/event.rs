@@ -286,7 +286,7 @@ impl Event {
 
     /// The text of a mail, which opens with an empty line (`spec/handlers.md` §1).
     pub fn mail_body(&self) -> String {
-        let suppressed = self.suppressed_line().map(|line| format!("\n{line}\n")).unwrap_or_default();
+        let suppressed = self.suppressed_line().map_or_default(|line| format!("\n{line}\n"));
         format!("\n{}\n{suppressed}", self.body)
     }
 
@@ -307,7 +307,7 @@ fn peer(env: &Environment) -> Option<String> {
         return Some(peer.to_owned());
     }
     let id = env.peer_node_id().ok()??;
-    let name = env.nodes().remove(&id).map(|name| format!(" ({name})")).unwrap_or_default();
+    let name = env.nodes().remove(&id).map_or_default(|name| format!(" ({name})"));
     Some(format!("peer node ID {id}{name}"))
 }
 

@@ -69,5 +69,5 @@ fn main() -> ExitCode {
 }
 
 fn base_name(path: &OsString) -> String {
-    Path::new(path).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+    Path::new(path).file_name().map_or_default(|name| name.to_string_lossy().into_owned())
 }

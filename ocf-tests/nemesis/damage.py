@@ -61,7 +61,7 @@ def _split(trial: Trial) -> None:
     # The third time, a node writes that already had the device open during the other's write.
     since = trial.cluster.now()
     for node in ("alice", "bob") * 3:
-        _await_flush(trial, lambda write: write.node == node and write.began > since)
+        _await_flush(trial, lambda write: write.node == node and write.began > since)  # noqa: B023 - called at once
         since = trial.cluster.now()
 
 

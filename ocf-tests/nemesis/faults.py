@@ -48,7 +48,7 @@ class Faults:
         def run() -> None:
             try:
                 function()
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 - it is reported with the trial
                 self._cluster.log(traceback.format_exc())
                 self.errors.append(error)
 

@@ -90,7 +90,7 @@ impl Resource {
     pub fn look(name: &str, deadline: Deadline) -> Result<Self> {
         let backend = Backend::of(name, deadline.step(QUERY_TIMEOUT))?;
         let status = backend.status(name, deadline.step(QUERY_TIMEOUT))?;
-        let volumes = status.as_ref().map(volumes).unwrap_or_default();
+        let volumes = status.as_ref().map_or_default(volumes);
         Ok(Self { backend, status, volumes, name: name.to_owned() })
     }
 

@@ -92,7 +92,7 @@ pub fn host(
     }
     if all && params.resource.starts_with("/dev/") {
         let owner = replicator.owner_of_device(&params.resource, limit);
-        let owner = owner.map(|name| format!("; {} belongs to {name}", params.resource)).unwrap_or_default();
+        let owner = owner.map_or_default(|name| format!("; {} belongs to {name}", params.resource));
         return Err(Problem::configured(format!(
             "drbd_resource must be a resource name, not a device{owner}."
         )));

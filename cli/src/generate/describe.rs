@@ -143,7 +143,7 @@ fn describe_commands(parent: &Command, prefix: &str, text: &mut String) {
                 arg.get_visible_aliases().unwrap_or_default().iter().map(|alias| format!("--{alias}")),
             );
             let _ = writeln!(text, ".TP\n\\fB{}\\fR", escaped(&names.join(", ")));
-            let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+            let help = arg.get_help().map_or_default(ToString::to_string);
             let _ = writeln!(text, "{}", escaped(&help));
         }
         if command.get_name() != "help" {

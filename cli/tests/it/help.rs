@@ -330,7 +330,7 @@ fn every_subcommand_has_a_packaged_manual_page() {
             packaged.lines().filter_map(|line| line.split_once("man8/palisade-")?.1.strip_suffix('*'));
         assert!(patterns.any(|start| command.starts_with(start)), "{command} is not packaged");
         let help = run(PALISADE, &["help", command]);
-        for verb in help.find("Commands:").map(|start| listed(&help[start..])).unwrap_or_default() {
+        for verb in help.find("Commands:").map_or_default(|start| listed(&help[start..])) {
             let page = page(&format!("{command}-{verb}"));
             for option in options(&run(PALISADE, &["help", command, verb])) {
                 assert!(

@@ -78,7 +78,7 @@ fn view(name: &str, with_handlers: bool) -> Result<Option<HostView>, Failure> {
 
 fn handlers(name: &str) -> Result<OptionList, Failure> {
     let mut list = OptionList::default();
-    for (handler, text) in setup::running(name)?.map(|running| running.handlers).unwrap_or_default() {
+    for (handler, text) in setup::running(name)?.map_or_default(|running| running.handlers) {
         if let Some(spec) = find_in(Class::Handler, &handler) {
             list.push(SetOption::new(spec, text));
         }

@@ -155,8 +155,7 @@ fn did_you_mean(error: &palisade_conf::Error) -> String {
     let got = got.to_string();
     palisade_conf::options::nearest(&got)
         .filter(|spec| spec.name != got)
-        .map(|spec| format!("\n\tDid you mean '{}'?", spec.name))
-        .unwrap_or_default()
+        .map_or_default(|spec| format!("\n\tDid you mean '{}'?", spec.name))
 }
 
 /// Says that this host pretends to be another one.

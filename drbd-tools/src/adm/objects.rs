@@ -337,7 +337,7 @@ pub fn add(
         .map(|v| Target { volume: Some(v.clone()), ..base.clone() });
     let with_peers = |of: Target| peers().map(move |p| Target { peer: Some(p.clone()), ..of.clone() });
     let with_paths = |of: Target| {
-        let paths = of.peer.as_ref().map(|peer| peer.paths.clone()).unwrap_or_default();
+        let paths = of.peer.as_ref().map_or_default(|peer| peer.paths.clone());
         paths.into_iter().map(move |path| Target { path: Some(path), ..of.clone() })
     };
     let with_named_peer = |of: Target| Target { peer: peer.and_then(|_| peers().next().cloned()), ..of };

@@ -45,7 +45,7 @@ pub fn connect(_: &LoadedConfig, found: &Resolved, x: &Exec<'_>, r: &Request) ->
     for target in found.targets.iter().filter(|_| !x.dry_run() && !x.has_own_drbdsetup()) {
         let name = target.view.resource.as_str();
         if let Entry::Vacant(entry) = apart.entry(name) {
-            let connections = running(name)?.map(|running| running.connections).unwrap_or_default();
+            let connections = running(name)?.map_or_default(|running| running.connections);
             let alone = connections.iter().filter(|c| c.connection_state == ConnectionState::StandAlone);
             entry.insert(alone.map(|connection| u32::from(connection.peer_node_id)).collect());
         }

@@ -131,7 +131,7 @@ fn read(settings: &str) -> Result<ProxyOptions, palisade_conf::Error> {
     let name = "drbd-proxy-ctl";
     let source = MemorySource::new().with(name, format!("common {{ {settings} }}"));
     let config = Config::load(name, &source)?;
-    Ok(config.common.map(|common| common.body.proxy.clone()).unwrap_or_default())
+    Ok(config.common.map_or_default(|common| common.body.proxy.clone()))
 }
 
 fn differences(proxy: &ProxyView, running: &ProxyOptions) -> Vec<Invocation> {

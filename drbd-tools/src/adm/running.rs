@@ -41,7 +41,7 @@ fn convert(r: &Resource) -> RunningResource {
         name: r.name.to_string(),
         node_id: own.and_then(|h| h.node_id).and_then(|n| i32::try_from(n).ok()).unwrap_or(-1),
         options: canonical(&r.body.options),
-        volumes: own.map(|h| h.volumes.iter().filter_map(volume).collect()).unwrap_or_default(),
+        volumes: own.map_or_default(|h| h.volumes.iter().filter_map(volume).collect()),
         connections: r
             .body
             .connections

@@ -143,8 +143,7 @@ fn sectors(minor: u32) -> u64 {
     let devices = palisade_volume::engines::minors::holder(minor)
         .ok()
         .flatten()
-        .map(|status| status.devices)
-        .unwrap_or_default();
+        .map_or_default(|status| status.devices);
     devices
         .iter()
         .find(|device| device.minor == minor)

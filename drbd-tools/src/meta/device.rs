@@ -222,7 +222,7 @@ pub fn is_attached(minor: u32) -> Result<bool, Failure> {
         }
     }
     // The device of an engine that does not answer must not be touched: errors are passed on.
-    let devices = minors::holder(minor)?.map(|status| status.devices).unwrap_or_default();
+    let devices = minors::holder(minor)?.map_or_default(|status| status.devices);
     Ok(devices.iter().any(|device| device.minor == minor && device.disk_state != DiskState::Diskless))
 }
 

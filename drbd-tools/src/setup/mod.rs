@@ -92,7 +92,7 @@ pub fn main(args: &[String]) -> i32 {
 
 fn run(args: &[String]) -> Result<i32, Failure> {
     let mut args = args.to_vec();
-    let first = args.first().map(String::as_str).unwrap_or_default();
+    let first = args.first().map_or_default(String::as_str);
     if matches!(first, "" | "help" | "--help" | "-h") {
         let code = if first.is_empty() { EXIT_USAGE } else { 0 };
         let verb = args.get(1).map(String::as_str);

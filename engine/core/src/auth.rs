@@ -7,7 +7,7 @@
 use std::fmt;
 
 use crc::{Crc, Table};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
@@ -156,8 +156,8 @@ impl HmacAlg {
     }
 }
 
-fn keyed<M: Mac + hmac::digest::KeyInit>(secret: &Secret, message: &[&[u8]]) -> Result<M, AuthError> {
-    let mut mac = <M as Mac>::new_from_slice(secret.key()).map_err(|_| AuthError::Key)?;
+fn keyed<M: Mac + KeyInit>(secret: &Secret, message: &[&[u8]]) -> Result<M, AuthError> {
+    let mut mac = M::new_from_slice(secret.key()).map_err(|_| AuthError::Key)?;
     for part in message {
         mac.update(part);
     }

@@ -426,12 +426,12 @@ impl Core {
         }
     }
 
-    pub(crate) fn vnrs(&self) -> SmallVec<[VolumeNr; 8]> {
+    pub(crate) fn vnrs(&self) -> SmallVec<VolumeNr, 8> {
         self.devs.keys().copied().collect()
     }
 
     /// The peers at this moment. The core may change while they are walked through.
-    pub(crate) fn peers(&self) -> SmallVec<[NodeId; NODES_MAX]> {
+    pub(crate) fn peers(&self) -> SmallVec<NodeId, NODES_MAX> {
         self.conns.keys().copied().collect()
     }
 

@@ -140,7 +140,7 @@ impl Core {
     }
 
     fn run_then(&mut self, v: VolumeNr) {
-        for then in self.ldev(v).map(Ldev::due).unwrap_or_default() {
+        for then in self.ldev(v).map_or_default(Ldev::due) {
             match then {
                 Then::AnnounceGeneration { weak } => self.generation_is_durable(v, weak),
                 Then::AnnounceForced { weak } => self.announce_forced(v, weak),

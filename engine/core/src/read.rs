@@ -85,7 +85,7 @@ impl Core {
         let (v, sector, len, tried, local_failed) = (r.vnr, r.sector, r.len, r.tried, r.local_failed);
         let local = !local_failed && self.may_read_from(self.me, v) && self.local_read_ok(v, sector, len);
         let remote = self.read_source(v, sectors(sector, len), tried);
-        let balance = self.devs.get(&v).map(|d| d.cfg.read_balancing).unwrap_or_default();
+        let balance = self.devs.get(&v).map_or_default(|d| d.cfg.read_balancing);
         let prefer_remote = match balance {
             ReadBalancing::PreferLocal => false,
             ReadBalancing::PreferRemote => true,

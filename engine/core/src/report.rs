@@ -37,8 +37,8 @@ impl<N: Into<Option<NodeId>>, V: Into<Option<VolumeNr>>> From<(N, V)> for About 
 impl Core {
     pub(crate) fn log(&mut self, level: LogLevel, about: impl Into<About>, text: impl Into<String>) {
         let About(n, v) = about.into();
-        let volume = v.map(|v| format!("/{v}")).unwrap_or_default();
-        let peer = n.and_then(|n| self.conns.get(&n)).map(|c| format!(" {}", c.name)).unwrap_or_default();
+        let volume = v.map_or_default(|v| format!("/{v}"));
+        let peer = n.and_then(|n| self.conns.get(&n)).map_or_default(|c| format!(" {}", c.name));
         let scope = format!("{}{volume}{peer}", self.cfg.name);
         self.emit(Output::Log { level, scope, text: text.into() });
     }

@@ -199,7 +199,7 @@ impl Core {
                     lower_pending: d.disk_ios,
                     current_uuid: d.current_uuid(),
                     bitmap_uuids: peers.iter().map(|p| p.bitmap_uuid).collect(),
-                    history_uuids: l.map(|l| l.sb.history.to_vec()).unwrap_or_default(),
+                    history_uuids: l.map_or_default(|l| l.sb.history.to_vec()),
                     md_flags: l.map_or(0, |l| l.sb.flags.bits()),
                     md_peer_flags: peers.iter().map(|p| p.flags.bits()).collect(),
                 }
@@ -329,7 +329,7 @@ impl Core {
                     repl: states.repl(n, v),
                     pdsk: states.pdsk(n, v),
                     client: !c.diskful,
-                    pause: st.map(|s| s.pause).unwrap_or_default(),
+                    pause: st.map_or_default(|s| s.pause),
                     received_kib: p.received / 2,
                     sent_kib: p.sent_sectors / 2,
                     out_of_sync_kib: oos / 2,

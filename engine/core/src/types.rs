@@ -105,7 +105,7 @@ impl Entropy {
 
     /// 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
-        use rand_chacha::rand_core::RngCore;
+        use rand_chacha::rand_core::Rng;
         self.0.next_u64()
     }
 
@@ -121,7 +121,7 @@ impl Entropy {
 
     /// Fills the slice.
     pub fn fill(&mut self, out: &mut [u8]) {
-        use rand_chacha::rand_core::RngCore;
+        use rand_chacha::rand_core::Rng;
         self.0.fill_bytes(out);
     }
 }

@@ -156,7 +156,7 @@ impl Engine {
     }
 
     fn helper_event(&self, call: &HandlerCall, phase: HelperPhase) -> Event {
-        let name_of = |peer: u8| self.local.peers.get(&peer).map(|p| p.name.clone()).unwrap_or_default();
+        let name_of = |peer: u8| self.local.peers.get(&peer).map_or_default(|p| p.name.clone());
         let minor_of = |volume: u16| self.local.volumes.get(&volume).map_or(0, |v| v.minor);
         Event::Helper {
             phase,

@@ -212,7 +212,7 @@ impl Op {
     pub fn send_now(&mut self) -> Option<io::Result<u32>> {
         let Self::Send { fd, message } = self else { return None };
         let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
-        let mut vectors: SmallVec<[_; 16]> = message.vectors().collect();
+        let mut vectors: SmallVec<_, 16> = message.vectors().collect();
         // SAFETY: the header is valid, and its vectors point to memory that the message owns.
         let sent = unsafe { libc::sendmsg(fd.as_raw_fd(), &header_of(&mut vectors), flags) };
         match u32::try_from(sent) {

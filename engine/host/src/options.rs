@@ -41,7 +41,7 @@ impl<'a> Values<'a> {
     fn check(class: Class, options: &'a Options) -> Result<Self, Refusal> {
         for (name, value) in options.iter() {
             let Some(spec) = find_in(class, name) else {
-                let hint = nearest(name).map(|n| format!(" Did you mean '{}'?", n.name)).unwrap_or_default();
+                let hint = nearest(name).map_or_default(|n| format!(" Did you mean '{}'?", n.name));
                 return Err(refuse(format!("Option '{name}' is not valid here.{hint}")));
             };
             spec.validate(value).map_err(|e| {
@@ -61,7 +61,7 @@ impl<'a> Values<'a> {
     }
 
     fn text(&self, name: &str) -> String {
-        self.value(name).map(|v| v.to_string()).unwrap_or_default()
+        self.value(name).map_or_default(|v| v.to_string())
     }
 
     fn flag(&self, name: &str) -> bool {

@@ -37,7 +37,7 @@ impl Budget {
     fn try_take(&self, bytes: u64, at_any_rate: bool) -> bool {
         let limit = self.limit.load(Ordering::Relaxed);
         let fits = |used: u64| (at_any_rate || used + bytes <= limit).then_some(used + bytes);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
     fn give_back(&self, bytes: u64) {

@@ -116,7 +116,7 @@ impl Proxy {
             bail!("{name}: cannot use {} as both the inside and the outside address", addresses.inside);
         }
         // Plugins are set behind this command, and those that are there would otherwise be lost in between.
-        let mut settings = old.as_ref().map(|old| old.settings()).unwrap_or_default();
+        let mut settings = old.as_ref().map_or_default(|old| old.settings());
         let mut notes = String::new();
         for (option, value) in options {
             notes += &with_end(settings.set(&option, &value).with_context(|| name.clone())?);

@@ -196,7 +196,8 @@ impl Stream {
         let mut last = None;
         loop {
             tokio::time::sleep(STALL_TIMEOUT).await;
-            let moved = Some(self.counts.all()).filter(|_| self.closing.load(Ordering::Relaxed));
+            let counts = self.counts.all();
+            let moved = self.closing.load(Ordering::Relaxed).then_some(counts);
             if moved.is_some() && moved == last {
                 return;
             }

@@ -138,7 +138,7 @@ impl Encoded for Voter {
     const LEN: usize = Term::LEN + <Option<Roster>>::LEN;
 
     fn encode(&self, out: &mut Vec<u8>) {
-        self.0.map(|record| record.promised).unwrap_or_default().encode(out);
+        self.0.map_or_default(|record| record.promised).encode(out);
         self.roster().encode(out);
     }
 

@@ -65,6 +65,7 @@ pub(crate) enum Condition {
 
 impl Condition {
     /// True, unless a test has removed the condition.
+    #[allow(clippy::needless_bool, reason = "only tests have the first branch")]
     pub(crate) fn applies(self) -> bool {
         #[cfg(test)]
         if crate::model::REMOVED.get() == Some(self) {

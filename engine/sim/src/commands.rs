@@ -76,7 +76,7 @@ impl Runner {
     /// The states now.
     #[must_use]
     pub fn status(&self) -> String {
-        self.world.as_ref().map(World::status).unwrap_or_default()
+        self.world.as_ref().map_or_default(World::status)
     }
 
     fn index(&self, name: &str) -> Result<usize> {

@@ -29,7 +29,7 @@ pub fn to_bytes(stamps: &[u64]) -> Bytes {
         return Bytes::from_static(zeroes);
     }
     let mut out = vec![0; stamps.len() * SECTOR];
-    for (stamp, sector) in stamps.iter().zip(out.chunks_exact_mut(SECTOR)) {
+    for (stamp, sector) in stamps.iter().zip(out.as_chunks_mut::<SECTOR>().0) {
         if *stamp != 0 {
             sector[..8].copy_from_slice(&stamp.to_le_bytes());
             sector[SECTOR - 8..].copy_from_slice(&(!stamp).to_le_bytes());
@@ -240,7 +240,7 @@ impl MetaDisk {
     #[must_use]
     pub fn read(&self, pos: u64, len: usize) -> Vec<u8> {
         let all = self.0.borrow();
-        all.get(pos as usize..pos as usize + len).map(<[u8]>::to_vec).unwrap_or_default()
+        all.get(pos as usize..pos as usize + len).map_or_default(<[u8]>::to_vec)
     }
 }
 

@@ -120,7 +120,7 @@ impl World {
     /// As `crm-unfence-peer` decides: by what the engine says at that moment, not by the call.
     fn unfence(&mut self, n: usize, peer: usize) -> Option<i32> {
         let whole = |m: usize, disk: DiskState| disk == DiskState::UpToDate || !self.nodes[m].diskful();
-        let fenced = self.cluster.as_ref().map(|c| c.fenced.clone()).unwrap_or_default();
+        let fenced = self.cluster.as_ref().map_or_default(|c| c.fenced.clone());
         let Some(s) = self.core(n).map(Core::state) else { return Some(0) };
         // The engine asks its peers whether they are there.
         let there = |m: usize| {

@@ -114,9 +114,9 @@ impl Small {
     /// What can go wrong there.
     fn faults(&self) -> Vec<Op> {
         let mut all = vec![Op::HealAll, Op::Promote(1), Op::Demote(0), Op::Write(0)];
-        for n in 0..self.plan.nodes.len() {
+        for (n, node) in self.plan.nodes.iter().enumerate() {
             all.extend([Op::Crash(n), Op::Kill(n), Op::Isolate(n), Op::Restart(n)]);
-            if self.plan.nodes[n].sectors > 0 {
+            if node.sectors > 0 {
                 all.push(Op::FailDisk(n));
             }
             for m in 0..n {

@@ -117,10 +117,10 @@ fn manual() -> Result<()> {
     page.render_options_section(&mut out)?;
     writeln!(out, ".SH COMMANDS")?;
     for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
-        let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = verb.get_about().map_or_default(ToString::to_string);
         writeln!(out, ".TP\n\\fB{}\\fR\n{about}", verb.get_name())?;
         for option in verb.get_arguments() {
-            let help = option.get_help().map(ToString::to_string).unwrap_or_default();
+            let help = option.get_help().map_or_default(ToString::to_string);
             writeln!(out, ".br\n\\fB\\-\\-{}\\fR: {help}", option.get_id())?;
         }
     }

@@ -205,7 +205,7 @@ fn votes(resource: &Resource, at: &str, host: &str, me: &HostIdentity) -> Result
         );
     }
     if let Some(other) = hosts.iter().find(|other| !other.kind.is_for(me) && is_tiebreaker(other)) {
-        let second = other.names().first().map(ToString::to_string).unwrap_or_default();
+        let second = other.names().first().map_or_default(ToString::to_string);
         bail!(
             "{at} has two tiebreakers, {host} and {second}: if one is down, the other cannot break a tie. Keep one; \
              give the other a disk, or set 'tiebreaker no;' in its volume section."

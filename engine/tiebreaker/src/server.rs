@@ -252,7 +252,7 @@ impl Server {
             self.watchdog.deadline_ns().map(Time),
             self.ending,
         ];
-        let start = Some(self.start_at).filter(|_| !self.queue.is_empty());
+        let start = (!self.queue.is_empty()).then_some(self.start_at);
         others.into_iter().chain([first, start]).flatten().min()
     }
 

@@ -77,7 +77,7 @@ impl Disk {
 
 /// Ranges of the guest's memory, as one run of bytes.
 #[derive(Default)]
-pub(crate) struct Buffers(pub SmallVec<[(GuestAddress, usize); 3]>);
+pub(crate) struct Buffers(pub SmallVec<(GuestAddress, usize), 3>);
 
 impl Buffers {
     fn len(&self) -> usize {

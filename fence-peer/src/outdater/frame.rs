@@ -16,7 +16,7 @@
 //! kind. Texts are a length byte and UTF-8. A frame with more or fewer bytes than its fields need is refused. There is
 //! no I/O here.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 /// Bytes after the length.

@@ -74,7 +74,7 @@ fn normal(element: &Element) -> Element {
 
 fn constraints(cib: &str) -> Vec<Element> {
     let root = Element::parse(cib).expect("the CIB is XML");
-    root.at(&["configuration", "constraints"]).map(|all| all.children.clone()).unwrap_or_default()
+    root.at(&["configuration", "constraints"]).map_or_default(|all| all.children.clone())
 }
 
 fn constraints_of(path: &Path) -> Vec<Element> {

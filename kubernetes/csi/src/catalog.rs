@@ -172,7 +172,7 @@ impl Owned {
 
 /// 128 bits in hex.
 pub fn digest(text: &str) -> String {
-    format!("{:.32x}", Sha256::digest(text))
+    palisade_os::hex(&Sha256::digest(text)[..16])
 }
 
 pub fn not_found(kind: Kind, id: &str) -> Status {
@@ -211,5 +211,10 @@ mod tests {
                 assert!(catalog.is_id(&id) && id.len() <= 64 && ids.insert(id), "{name}");
             }
         }
+    }
+
+    #[test]
+    fn a_digest_keeps_its_stored_form() {
+        assert_eq!(digest("abc"), "ba7816bf8f01cfea414140de5dae2223");
     }
 }

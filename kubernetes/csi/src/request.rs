@@ -56,7 +56,7 @@ impl Access {
     pub fn choose(capabilities: &[VolumeCapability], source: Option<Self>) -> Result<Self> {
         let suits = |access: &Self| !access.has_filesystem() || source.is_none_or(|source| source == *access);
         Self::ALL.into_iter().filter(suits).find(|access| access.allows(capabilities)).ok_or_else(|| {
-            let source = source.map(|source| format!("; the source is {}", source.word())).unwrap_or_default();
+            let source = source.map_or_default(|source| format!("; the source is {}", source.word()));
             Status::invalid_argument(format!(
                 "unsupported capabilities: use ext4 or xfs with ReadWriteOnce, or a block volume with ReadWriteOnce or ReadWriteMany{source}"
             ))

@@ -224,7 +224,7 @@ fn node_ids(resource: &mut Resource, problems: &mut Vec<Problem>) {
     if let ([a, b], true) = (hosts.as_mut_slice(), implied)
         && [&*a, &*b].iter().all(|host| host.node_id.is_none() && host.address.is_some())
     {
-        let by = |address: Option<&Address>| address.map(|address| crc32c(&address.host)).unwrap_or_default();
+        let by = |address: Option<&Address>| address.map_or_default(|address| crc32c(&address.host));
         let outside = |host: &Host| by(host.proxy.as_deref().map(|proxy| &proxy.outside));
         let mut hashes = (by(a.address.as_ref()), by(b.address.as_ref()));
         if hashes.0 == hashes.1 {

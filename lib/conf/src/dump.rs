@@ -499,7 +499,7 @@ impl Writer for Dump {
             }
             (_, Some(address)) => {
                 let host = endpoint.host.and_then(|index| body.hosts.get(index));
-                let name = host.map(|host| host.joined("_")).unwrap_or_default();
+                let name = host.map_or_default(|host| host.joined("_"));
                 // The reference's semicolon then stands alone in the next line.
                 self.push(&["address          ", &address.configured(), "; # on ", &name, "\n"]);
             }

@@ -105,7 +105,7 @@ impl Inherit<'_> {
     /// volumes. `last` is the result for the connection before. Where the hosts share their volumes, this one has the
     /// same.
     fn peer_volumes(&mut self, connection: &mut Connection, hosts: &[Host], last: &mut Option<SharedPeers>) {
-        let first = connection.paths.first().map(|path| path.endpoints.as_slice()).unwrap_or_default();
+        let first = connection.paths.first().map_or_default(|path| path.endpoints.as_slice());
         let mut ends: Vec<&Host> = first.iter().filter_map(|endpoint| hosts.get(endpoint.host?)).collect();
         for host in &ends {
             for volume in connection.volumes.iter().filter(|volume| host.volume(volume.vnr).is_none()) {

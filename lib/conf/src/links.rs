@@ -75,7 +75,7 @@ fn host_of(hosts: &[Host], resource: &SmolStr, endpoint: &Endpoint) -> Result<us
     let EndpointName::Host(name) = &endpoint.name else {
         let host = hosts.iter().position(|host| host.address == endpoint.address);
         return host.filter(|_| endpoint.address.is_some()).ok_or_else(|| {
-            let address = endpoint.address.as_ref().map(ToString::to_string).unwrap_or_default();
+            let address = endpoint.address.as_ref().map_or_default(ToString::to_string);
             Box::new(Problem::EndpointAddress { at: at(), resource: resource(), address })
         });
     };
@@ -158,7 +158,7 @@ impl Implied<'_> {
             implicit: true,
             paths: vec![ConnectionPath { at: self.at.clone(), implicit: true, endpoints }],
             // Options of the mesh count as inherited.
-            net: self.mesh.map(|mesh| mesh.net.as_inherited()).unwrap_or_default(),
+            net: self.mesh.map_or_default(|mesh| mesh.net.as_inherited()),
             disk: OptionList::default(),
             volumes: Vec::new(),
             peer_node_id: None,
@@ -273,7 +273,7 @@ impl<'a> Used<'a> {
     }
 
     fn path(&mut self, index: usize, at: Origin<'a>, ends: &[Cow<'a, Address>]) {
-        let name = |index: usize| self.resources.get(index).map(|r| r.name.clone()).unwrap_or_default();
+        let name = |index: usize| self.resources.get(index).map_or_default(|r| r.name.clone());
         if let [a, b] = ends
             && a == b
             && !a.is_loopback()

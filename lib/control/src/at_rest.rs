@@ -150,7 +150,7 @@ mod tests {
         let now = unix_seconds();
         for (at, counts) in [(now, true), (now - 60, false), (now + 60, false)] {
             let shown = StateAtRest::show_at(at, &socket, &status("my.res")).unwrap();
-            assert_eq!(seen(), Some(status("my.res")).filter(|_| counts));
+            assert_eq!(seen(), counts.then(|| status("my.res")));
             drop(shown);
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         }

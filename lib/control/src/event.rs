@@ -245,7 +245,7 @@ impl Differ {
     }
 
     fn paths(&mut self, resource: &ResourceStatus, old: Option<&ConnectionStatus>, new: &ConnectionStatus) {
-        let before = old.map(paths_of).unwrap_or_default();
+        let before = old.map_or_default(paths_of);
         let same =
             |a: &PathStatus, b: &PathStatus| a.this_host == b.this_host && a.remote_host == b.remote_host;
         for path in paths_of(new) {
@@ -268,7 +268,7 @@ impl Differ {
         old: Option<&ConnectionStatus>,
         new: &ConnectionStatus,
     ) {
-        for gone in old.map(|o| o.peer_devices.as_slice()).unwrap_or_default() {
+        for gone in old.map_or_default(|o| o.peer_devices.as_slice()) {
             if !new.peer_devices.iter().any(|p| p.volume == gone.volume) {
                 self.peer_device(Action::Destroy, &resource.name, new, gone);
             }

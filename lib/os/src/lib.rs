@@ -84,5 +84,11 @@ pub fn random_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
 
 /// Returns 128 random bits in hex, for an ID or a secret.
 pub fn random_hex() -> std::io::Result<String> {
-    Ok(format!("{:032x}", u128::from_be_bytes(random_bytes()?)))
+    Ok(hex(&random_bytes::<16>()?))
+}
+
+/// Two lowercase digits for each byte.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -18,7 +18,7 @@ pub fn find(name: impl AsRef<OsStr>) -> Result<PathBuf, ChildError> {
 /// `$PATH` with the system's directories appended where they are missing.
 pub(crate) fn search_path() -> OsString {
     let mut directories: Vec<PathBuf> =
-        std::env::var_os("PATH").map(|path| std::env::split_paths(&path).collect()).unwrap_or_default();
+        std::env::var_os("PATH").map_or_default(|path| std::env::split_paths(&path).collect());
     for extra in SYSTEM_DIRECTORIES {
         if !directories.iter().any(|have| have == Path::new(extra)) {
             directories.push(extra.into());

@@ -159,10 +159,7 @@ impl Environment {
     /// Names of the peers that 8.4 gives: `DRBD_PEER`, else `DRBD_PEERS`.
     #[must_use]
     pub fn peers(&self) -> Vec<String> {
-        self.engine_variable("DRBD_PEER")
-            .or_else(|| self.engine_variable("DRBD_PEERS"))
-            .map(words)
-            .unwrap_or_default()
+        self.engine_variable("DRBD_PEER").or_else(|| self.engine_variable("DRBD_PEERS")).map_or_default(words)
     }
 }
 

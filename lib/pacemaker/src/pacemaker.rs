@@ -177,22 +177,22 @@ fn promoted_in(xml: &str) -> Result<Vec<String>, ParseError> {
     let mut complete = false;
     loop {
         match reader.read_event()? {
-            Event::Start(element) if element.name().as_ref() == b"node" => {
+            Event::Start(element) if element.name().as_ref() == "node" => {
                 let state =
                     element.try_get_attribute("state")?.map(|attribute| attribute.value.to_ascii_lowercase());
-                in_promoted = state.as_deref().is_some_and(|s| s == b"promoted" || s == b"master");
+                in_promoted = state.as_deref().is_some_and(|s| s == "promoted" || s == "master");
                 name.clear();
             }
             Event::Text(text) if in_promoted => {
-                name.push_str(&text.decode()?);
+                name.push_str(&text);
             }
-            Event::End(element) if element.name().as_ref() == b"node" && in_promoted => {
+            Event::End(element) if element.name().as_ref() == "node" && in_promoted => {
                 in_promoted = false;
                 if promoted.len() < NODES_MAX {
                     promoted.push(name.trim().to_owned());
                 }
             }
-            Event::End(element) if element.name().as_ref() == b"pacemaker-result" => complete = true,
+            Event::End(element) if element.name().as_ref() == "pacemaker-result" => complete = true,
             Event::Eof if complete => return Ok(promoted),
             Event::Eof => return Err(ParseError::Structure("unexpected end of output")),
             _ => {}

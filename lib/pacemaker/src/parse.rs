@@ -9,9 +9,6 @@ pub enum ParseError {
     /// An attribute is malformed.
     #[error(transparent)]
     Attribute(#[from] quick_xml::events::attributes::AttrError),
-    /// It is not UTF-8.
-    #[error(transparent)]
-    Encoding(#[from] quick_xml::encoding::EncodingError),
     /// It is truncated, exceeds a limit, or lacks a part.
     #[error("{0}")]
     Structure(&'static str),

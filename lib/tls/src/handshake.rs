@@ -259,7 +259,13 @@ impl Handshake {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of every TLS connection.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange; another provider needs tests with the kernel's tlshd"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -28,7 +28,7 @@ pub mod paths;
 pub mod records;
 pub mod trust;
 
-pub use handshake::{Failure, Handshake, Role, Step};
+pub use handshake::{Failure, Handshake, Role, Step, provider};
 pub use paths::{CertPaths, Keys};
 pub use records::{Opener, Sealer, Session};
 

@@ -249,7 +249,7 @@ impl ExtendedKeyUsageValidator for AnyUse {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    rustls::crypto::ring::default_provider().signature_verification_algorithms
+    crate::provider().signature_verification_algorithms
 }
 
 /// Verifies one peer's certificate during a handshake, and records why it was rejected.

@@ -204,7 +204,7 @@ pub fn deletions(name: &str) -> Call<Vec<Deletion>> {
 /// Returns at once the deleted volumes that this node knows: those with a name, or all.
 #[must_use]
 pub fn known_deletions(name: Option<&str>) -> Call<Vec<Deletion>> {
-    let name = name.map(|name| format!("/{}", segment(name))).unwrap_or_default();
+    let name = name.map_or_default(|name| format!("/{}", segment(name)));
     Call::new("GET", &format!("/local/deletions{name}"), ())
 }
 

@@ -51,7 +51,8 @@ pub async fn commit_if_changed<T>(
     let unchanged = {
         let record = manager.record.borrow();
         let mut draft = record.draft(Version { writer: 0, counter: 0 });
-        Some(change(&mut draft)).filter(|_| draft.finish().is_none())
+        let result = change(&mut draft);
+        draft.finish().is_none().then_some(result)
     };
     match unchanged {
         Some(result) => Ok(result),

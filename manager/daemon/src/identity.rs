@@ -11,7 +11,7 @@ use palisade_os::file;
 use palisade_tls::authority::{self, Authority, Pair};
 use palisade_tls::certificate::Certificate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -96,8 +96,7 @@ fn issue(ca: &Pair, name: &str, now: i64) -> Result<Configs> {
         CertificateDer::from_pem_slice(own.as_bytes())?,
         CertificateDer::from_pem_slice(ca.certificate.as_bytes())?,
     ];
-    let (key, provider) =
-        (PrivateKeyDer::from_pem_slice(key.as_bytes())?, Arc::new(ring::default_provider()));
+    let (key, provider) = (PrivateKeyDer::from_pem_slice(key.as_bytes())?, palisade_tls::provider());
     let verifier = Arc::new(OwnCa(provider.signature_verification_algorithms));
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -116,7 +115,7 @@ fn issue(ca: &Pair, name: &str, now: i64) -> Result<Configs> {
 
 /// Returns the SHA-256 in hex.
 pub fn digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    palisade_os::hex(&Sha256::digest(bytes))
 }
 
 /// Returns who is at the other end of a finished handshake.
@@ -229,7 +228,7 @@ mod tests {
     }
 
     fn is_accepted(own: &CertificateDer<'_>, rest: &[CertificateDer<'_>]) -> bool {
-        OwnCa(ring::default_provider().signature_verification_algorithms).verify(own, rest).is_ok()
+        OwnCa(palisade_tls::provider().signature_verification_algorithms).verify(own, rest).is_ok()
     }
 
     #[test]

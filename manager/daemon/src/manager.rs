@@ -145,7 +145,7 @@ impl Manager {
 
     pub fn standing(&self) -> Standing {
         let store = self.store().ok();
-        let view = store.as_ref().map(|store| store.view()).unwrap_or_default();
+        let view = store.as_ref().map_or_default(|store| store.view());
         let record = self.record.borrow();
         Standing {
             fingerprint: self.fingerprint().to_owned(),

@@ -276,8 +276,7 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     };
     let disks = running.iter().any(has_lost_disk).then(|| pools::disks(&views));
     // LVM waits for the very disk that hangs.
-    let usage =
-        status::local::in_background(move || disks.map(|disks| pools::usage(&disks)).unwrap_or_default());
+    let usage = status::local::in_background(move || disks.map_or_default(|disks| pools::usage(&disks)));
     let usage = usage.recv_timeout(POOLS_TIMEOUT).unwrap_or_default();
     let pacemaker = host::pacemaker::Configuration::load();
     for one in explained.iter_mut().filter(|one| is_troubled(one)) {

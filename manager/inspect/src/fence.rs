@@ -102,8 +102,8 @@ fn test_resource(view: &HostView, asked: &TestArgs) -> Result<i32, Failure> {
         print(&format!("  problem: {finding}\n"));
     }
     let mut code = i32::from(!findings.is_empty());
-    let words = text.map(words).unwrap_or_default();
-    let handler = words.first().map(|path| name_of(path)).unwrap_or_default();
+    let words = text.map_or_default(words);
+    let handler = words.first().map_or_default(|path| name_of(path));
     if !CONSTRAINT_HANDLERS.contains(&handler.as_str()) {
         if text.is_some() {
             print(&format!("  {handler} is not a constraint-based handler; cannot do a dry run\n"));
@@ -178,7 +178,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 fn name_of(program: &str) -> String {
-    Path::new(program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+    Path::new(program).file_name().map_or_default(|name| name.to_string_lossy().into_owned())
 }
 
 fn dry_run(view: &HostView, peer: &PeerView, options: &[String], asked: &TestArgs) -> Result<i32, Failure> {

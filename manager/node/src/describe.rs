@@ -224,7 +224,7 @@ pub fn merge(name: &str, all: &Descriptions) -> Option<Resource> {
         common(&[Role::Replica, Role::Tiebreaker], |place| &place.network),
     );
     for (host, place) in &mut found.volume.async_replicas {
-        *place = parts.get(host).map(|part| part.place.clone()).unwrap_or_default();
+        *place = parts.get(host).map_or_default(|part| part.place.clone());
     }
     Some(Resource::Volume(found))
 }

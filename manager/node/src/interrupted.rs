@@ -55,7 +55,7 @@ impl Interrupted {
             Change::Join => {
                 let from = record.replaces.as_deref().unwrap_or("FROM");
                 // Only the file in the note has the new node in it.
-                let joined = edit::read(name, &record.text).map(|joined| joined.members).unwrap_or_default();
+                let joined = edit::read(name, &record.text).map_or_default(|joined| joined.members);
                 let to = joined
                     .iter()
                     .find(|member| hostnames_equal(&member.host, node))

@@ -332,7 +332,7 @@ fn leave(volume: &str, keeps_disk: bool) -> Result<Option<String>> {
 }
 
 fn reconnect(volume: &str, peer: &str) -> Result<()> {
-    let peers = tool::state(volume)?.map(|state| state.connections).unwrap_or_default();
+    let peers = tool::state(volume)?.map_or_default(|state| state.connections);
     let is_given_up = peers.iter().any(|one| {
         hostnames_equal(&one.name, peer)
             && one.connection_state == ConnectionState::StandAlone

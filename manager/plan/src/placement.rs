@@ -201,7 +201,7 @@ mod tests {
                 format!("{}>{} {}", one.old.unwrap_or_default(), one.new.unwrap_or_default(), one.has_disk)
             };
             remedies(2, &members, &set(lost), &candidates, &domains)
-                .map(|all| all.into_iter().next().map(shown).unwrap_or_default())
+                .map(|all| all.into_iter().next().map_or_default(shown))
         };
         assert_eq!(first("ac", "e", "c", "abde").unwrap(), "c>d true");
         assert_eq!(first("ac", "d", "c", "ad").unwrap(), ">d true");

@@ -71,7 +71,7 @@ impl Watch {
     pub fn submit(&self, draft: &mut Draft<'_>, now: u64, status: &Status) {
         let record = draft.record;
         let mut due = self.cases.values().filter_map(|case| case.due(now, record)).peekable();
-        let jobs = due.peek().map(|_| job::unfinished(record)).unwrap_or_default();
+        let jobs = due.peek().map_or_default(|_| job::unfinished(record));
         if jobs.iter().filter(|job| job.rebuilds.is_some()).count() >= REBUILDS_MAX {
             return;
         }

@@ -51,9 +51,9 @@ impl Deletion {
 pub fn list(record: &Record, name: Option<&str>) -> Vec<Deletion> {
     let with_progress = |deletion: Deletion| {
         let change = deletion.change.as_ref().and_then(|id| record.get::<Change>(id));
-        Deletion { awaited: change.map(|change| change.nodes).unwrap_or_default(), ..deletion }
+        Deletion { awaited: change.map_or_default(|change| change.nodes), ..deletion }
     };
-    record.list_from(&name.map(|name| format!("{name}/")).unwrap_or_default()).map(with_progress).collect()
+    record.list_from(&name.map_or_default(|name| format!("{name}/"))).map(with_progress).collect()
 }
 
 /// Records a deletion. One of the same volume is extended, as when a command is repeated.

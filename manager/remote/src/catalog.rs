@@ -23,7 +23,7 @@ pub fn known() -> Vec<Volume> {
 pub fn locate(name: &str) -> BTreeSet<String> {
     let all = manager::peek(&call::volumes()).unwrap_or_default();
     let mut found = all.into_iter().filter(|volume| volume.name == name);
-    found.next().filter(|_| found.next().is_none()).map(|volume| volume.nodes).unwrap_or_default()
+    found.next().filter(|_| found.next().is_none()).map_or_default(|volume| volume.nodes)
 }
 
 /// The volumes, as the majority has them if it answers.

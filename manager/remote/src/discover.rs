@@ -79,7 +79,7 @@ pub fn ask_all<T: DeserializeOwned + Send + 'static>(
             Ok((name, Event::LoggedIn)) => drop(waiting.insert(name, true)),
             Ok((name, Event::Answered(answer))) => {
                 waiting.remove(&name);
-                named = answer.as_ref().map(&peers).unwrap_or_default();
+                named = answer.as_ref().map_or_default(&peers);
                 answers.insert(name, answer);
             }
             Err(_) => break,

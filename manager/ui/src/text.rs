@@ -27,7 +27,7 @@ pub fn local_time(seconds: u64) -> String {
 
 /// ` Did you mean 'X'?` for the closest of some words, if one is close.
 pub fn suggestion<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> String {
-    options::closest(word, words).map(|known| format!(" Did you mean '{known}'?")).unwrap_or_default()
+    options::closest(word, words).map_or_default(|known| format!(" Did you mean '{known}'?"))
 }
 
 /// Names, separated by commas.

@@ -1,7 +1,6 @@
 //! An HTTP POST of JSON. Certificates are always checked. Redirections are not followed: they would carry the event,
 //! and the token, to an address that is not configured.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
@@ -55,7 +54,7 @@ fn agent(webhook: &Webhook, limit: Duration) -> anyhow::Result<ureq::Agent> {
     };
     let tls = TlsConfig::builder()
         .root_certs(roots)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .unversioned_rustls_crypto_provider(palisade_tls::provider())
         .build();
     Ok(ureq::Agent::config_builder()
         .timeout_global(Some(limit))

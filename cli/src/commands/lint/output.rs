@@ -172,7 +172,7 @@ pub fn json(reports: &[Report]) -> String {
 
 fn pretty<T: Serialize>(value: &T) -> String {
     // Strings and numbers only: this cannot fail.
-    serde_json::to_string_pretty(value).map(|text| text + "\n").unwrap_or_default()
+    serde_json::to_string_pretty(value).map_or_default(|text| text + "\n")
 }
 
 #[derive(Serialize)]

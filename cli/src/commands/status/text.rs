@@ -123,14 +123,14 @@ pub(super) fn volumes(volumes: &[Volume], limit: usize) -> String {
         };
         [
             volume.name.clone(),
-            or_dash(volume.size.map(human::size).unwrap_or_default()),
+            or_dash(volume.size.map_or_default(human::size)),
             volume.state.to_string(),
             or_dash(volume.in_use_on.join(",")),
             volume.redundancy(),
             if volume.guaranteed { "yes" } else { "no" }.to_owned(),
             survives,
             // The volume number that needs attention first.
-            or_dash(volume.scrubs.iter().min_by_key(urgency).map(ToString::to_string).unwrap_or_default()),
+            or_dash(volume.scrubs.iter().min_by_key(urgency).map_or_default(ToString::to_string)),
         ]
     };
     let head = ["VOLUME", "SIZE", "STATE", "IN USE ON", "COPIES", "GUARANTEE", "SURVIVES LOSS OF", "SCRUB"];
@@ -184,12 +184,7 @@ pub(super) fn backups(volumes: &[Volume], limit: usize) -> Option<String> {
         let ago = |time: u64| format!("{} ago", seconds(unix_seconds().saturating_sub(time)));
         let note = if backup.proven { "" } else { ", unproven" };
         let last = backup.last_success.map_or_else(|| "none".to_owned(), |time| ago(time) + note);
-        [
-            (*name).clone(),
-            last,
-            or_dash(backup.interval.map(seconds).unwrap_or_default()),
-            backup.repository.clone(),
-        ]
+        [(*name).clone(), last, or_dash(backup.interval.map_or_default(seconds)), backup.repository.clone()]
     };
     let mut text =
         table(["BACKUP OF", "LAST GOOD", "EVERY", "REPOSITORY"], backups.iter().take(limit).map(row));

@@ -133,7 +133,7 @@ impl Core {
 
     /// The next generation descends from those that were taken back: a replica may have one of them.
     pub(crate) fn remember_taken_back(&mut self, v: VolumeNr, set: &mut UuidSet) {
-        for told in self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.taken_back)).unwrap_or_default() {
+        for told in self.devs.get_mut(&v).map_or_default(|d| std::mem::take(&mut d.taken_back)) {
             set.push_history(self.me.get(), told.current);
         }
     }

@@ -12,7 +12,7 @@ use palisade_metadata::{
     BLOCK_SIZE, Bitmap, Block, DeviceFlags, Geometry, Kind, Layout, Superblock, Version,
 };
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 const EXTENTS: u32 = 40;

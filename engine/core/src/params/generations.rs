@@ -259,8 +259,7 @@ impl Core {
         // Nobody waits for a peer that cannot keep up.
         let ahead = self.peers_at(v, |r| r == ReplState::Ahead);
         let peers = self.st.connected_mask().and(ahead.not());
-        let mut asked =
-            self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.asked_for_new_uuid)).unwrap_or_default();
+        let mut asked = self.devs.get_mut(&v).map_or_default(|d| std::mem::take(&mut d.asked_for_new_uuid));
         asked.retain(|n, _| peers.has(*n));
         let mut all = true;
         for n in peers.iter() {

@@ -123,7 +123,7 @@ impl ReceivedEpochs {
                 let set_size = u32::try_from(e.block_ids.len() - e.confirmed).unwrap_or(u32::MAX);
                 let next = if e.flush == Flush::Refused { Next::Refuse } else { Next::Acknowledge };
                 self.0.pop_front();
-                let begin = self.0.front_mut().map(|e| std::mem::take(&mut e.queued)).unwrap_or_default();
+                let begin = self.0.front_mut().map_or_default(|e| std::mem::take(&mut e.queued));
                 Some(next(BarrierAck { barrier, set_size }, begin))
             }
         }

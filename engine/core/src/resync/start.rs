@@ -24,7 +24,7 @@ impl Core {
     pub(crate) fn starting_sync(&mut self, n: NodeId, v: VolumeNr, target: bool) {
         // Other peers lack nothing because of that. Blocks that turn out to differ are marked for them when they arrive.
         // Under a roster, any holder may have to complete this resync.
-        self.set_all_bits(v, Some(n).filter(|_| !target || !self.regime(v).orders_resyncs()));
+        self.set_all_bits(v, (!target || !self.regime(v).orders_resyncs()).then_some(n));
         let to = if target { ReplState::WFBitMapT } else { ReplState::WFBitMapS };
         self.update_peer_device(n, v, |p| p.link.handshake.preparation = Some(Preparation::Whole));
         self.force("start-sync", |s| s.set_repl(n, v, to));

@@ -34,7 +34,7 @@ impl Core {
         for n in self.st.connected_mask().iter() {
             let lacks =
                 || self.st.disk(v) == DiskState::Inconsistent || self.report_of(n, v).differs.has(self.me);
-            let next = match self.seat(n, v).map(|seat| seat.catch_up).unwrap_or_default() {
+            let next = match self.seat(n, v).map_or_default(|seat| seat.catch_up) {
                 _ if !self.trails(n, v) => CatchUp::Needless,
                 CatchUp::Needless if lacks() => CatchUp::DueAt(self.now + DELAY),
                 state => state,

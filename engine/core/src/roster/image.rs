@@ -17,7 +17,7 @@ impl Core {
         let is_needed = self.st.disk(v) <= DiskState::Inconsistent
             || self.st.is_sync_target(v)
             || !l.superblock_is_stored();
-        Some(l.sb.vote?.voter.roster()?.lineage ^ l.sb.device_uuid).filter(|_| is_needed)
+        is_needed.then_some(l.sb.vote?.voter.roster()?.lineage ^ l.sb.device_uuid)
     }
 
     fn run_image_task(&mut self, vnr: VolumeNr, task: ImageTask, then: AfterHandler) {

@@ -60,7 +60,7 @@ impl Core {
             return Vec::new();
         };
         let leader = self.leader(v).map(|(n, _)| n);
-        let told = leader.and_then(|n| self.seat(n, v)).map(|seat| seat.told_backlog).unwrap_or_default();
+        let told = leader.and_then(|n| self.seat(n, v)).map_or_default(|seat| seat.told_backlog);
         let informants = leader.map_or(roster.holders, NodeId::mask).and(self.st.connected_mask());
         let heard = informants.iter().filter_map(|n| self.conns.get(&n)).map(|c| c.heard).min();
         let silence = heard.map_or(Duration::ZERO, |at| self.now.since(at));

@@ -328,7 +328,7 @@ impl Core {
             true => lead.ancestry(),
             false => self.seat(n, v)?.sent_annex.ancestry,
         });
-        let backlog = self.seat(n, v).map(|seat| seat.backlog).unwrap_or_default();
+        let backlog = self.seat(n, v).map_or_default(|seat| seat.backlog);
         RosterAnnex {
             ancestry,
             size: lead.equal_size(),

@@ -42,7 +42,7 @@ impl Core {
             }
             _ => {
                 self.update_agreement(v, |a| a.foreign = a.foreign.with(n));
-                let foreign = self.agreement(v).map(|a| a.foreign).unwrap_or_default();
+                let foreign = self.agreement(v).map_or_default(|a| a.foreign);
                 self.voter(v).roster().is_some_and(|roster| foreign.contains(roster.holders))
             }
         };

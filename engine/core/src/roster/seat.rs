@@ -73,7 +73,7 @@ impl Core {
     pub(super) fn flags_of(&self, n: NodeId, v: VolumeNr) -> ReportFlags {
         match n == self.me {
             true => self.own_flags(v),
-            false => self.last_report(n, v).map(|report| report.flags).unwrap_or_default(),
+            false => self.last_report(n, v).map_or_default(|report| report.flags),
         }
     }
 
@@ -93,9 +93,7 @@ impl Core {
     pub(super) fn voter_of(&self, n: NodeId, v: VolumeNr) -> Voter {
         match n == self.me {
             true => self.stored_voter(v),
-            false => {
-                self.seat(n, v).and_then(Seat::valid_report).map(|report| report.voter).unwrap_or_default()
-            }
+            false => self.seat(n, v).and_then(Seat::valid_report).map_or_default(|report| report.voter),
         }
     }
 

@@ -35,11 +35,11 @@ impl Core {
 
     /// The record on stable storage.
     pub(super) fn stored_voter(&self, v: VolumeNr) -> Voter {
-        self.vote(v).map(|vote| vote.stored.voter()).unwrap_or_default()
+        self.vote(v).map_or_default(|vote| vote.stored.voter())
     }
 
     pub(super) fn voter(&self, v: VolumeNr) -> Voter {
-        self.vote(v).and_then(|vote| vote.ledger.as_ref()).map(Ledger::voter).unwrap_or_default()
+        self.vote(v).and_then(|vote| vote.ledger.as_ref()).map_or_default(Ledger::voter)
     }
 
     fn state_file(&self, v: VolumeNr) -> Option<&StateFile> {

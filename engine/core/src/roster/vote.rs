@@ -146,7 +146,7 @@ impl Core {
         let before = self.voter(v);
         let mut voter = before;
         request.into_iter().for_each(|request| voter.handle(request));
-        let obeyed = Some(*order).filter(|_| request.is_some() && voter.accepts(order.term));
+        let obeyed = (request.is_some() && voter.accepts(order.term)).then_some(*order);
         let previous = self.update_seat(n, v, |seat| {
             (seat.inbox, seat.handled) = (None, order.serial);
             std::mem::replace(&mut seat.obeyed, obeyed)

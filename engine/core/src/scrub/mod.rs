@@ -131,7 +131,7 @@ impl Core {
     /// Exchanges the records of a volume. Take them after [`Output::DropBacking`], and return them before the next attach
     /// only if nothing has written to the disk in between.
     pub fn swap_scrub_records(&mut self, v: VolumeNr, records: Records) -> Records {
-        self.scrubber(v).map(|s| std::mem::replace(&mut s.records, records)).unwrap_or_default()
+        self.scrubber(v).map_or_default(|s| std::mem::replace(&mut s.records, records))
     }
 
     pub(crate) fn scrub_request(&mut self, v: VolumeNr, request: Request) {

@@ -34,7 +34,7 @@ fn named(name: &AlgName) -> Result<Option<DigestAlg>, crate::auth::AuthError> {
 
 impl Core {
     pub(crate) fn send_sync_param(&mut self, n: NodeId, v: VolumeNr) {
-        let r = self.pds.get(&(n, v)).map(|p| p.cfg.rate).unwrap_or_default();
+        let r = self.pds.get(&(n, v)).map_or_default(|p| p.cfg.rate);
         let Some(c) = self.conns.get(&n) else { return };
         let packet = SyncParam {
             resync_rate: r.resync_rate,

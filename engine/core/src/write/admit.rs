@@ -71,7 +71,7 @@ impl Core {
     pub(crate) fn fail_waiting(&mut self, r: &BlockResult) {
         for v in self.vnrs() {
             let waiting: Vec<Waiting> =
-                self.devs.get_mut(&v).map(|d| d.waiting.drain(..).collect()).unwrap_or_default();
+                self.devs.get_mut(&v).map_or_default(|d| d.waiting.drain(..).collect());
             for w in waiting {
                 self.finish_block(v, w.id, r.clone());
             }
@@ -83,7 +83,7 @@ impl Core {
 
     /// Fails the writes that are prepared but not submitted: nothing of them left this node.
     fn abandon_ready(&mut self, v: VolumeNr) {
-        for id in self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.ready)).unwrap_or_default() {
+        for id in self.devs.get_mut(&v).map_or_default(|d| std::mem::take(&mut d.ready)) {
             self.abandon(id);
         }
     }
@@ -150,7 +150,7 @@ impl Core {
             self.abandon_ready(v);
         }
         if self.st.suspended() || !self.st.data_accessible(v) {
-            let prepared = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.ready)).unwrap_or_default();
+            let prepared = self.devs.get_mut(&v).map_or_default(|d| std::mem::take(&mut d.ready));
             self.wait_again(v, prepared.into());
             self.return_suspended_requests(v);
         }

@@ -89,7 +89,7 @@ impl Core {
 
     /// Completes what waited for the generation that leaves a lost peer behind.
     pub(crate) fn complete_after_new_uuid(&mut self, v: VolumeNr) {
-        let ids = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.after_new_uuid)).unwrap_or_default();
+        let ids = self.devs.get_mut(&v).map_or_default(|d| std::mem::take(&mut d.after_new_uuid));
         for id in ids {
             self.maybe_complete(id);
         }
@@ -155,7 +155,7 @@ impl Core {
             self.guest_lost_peer(n, v);
             self.host_lost_peer(n, v);
         }
-        let sent = self.conns.get_mut(&n).map(|c| std::mem::take(&mut c.sent_epochs)).unwrap_or_default();
+        let sent = self.conns.get_mut(&n).map_or_default(|c| std::mem::take(&mut c.sent_epochs));
         // Such a peer says nothing of a write before the end of its epoch.
         let silent = self.conns.get(&n).is_some_and(|c| c.net.protocol == WireProtocol::A);
         for id in self.writes.link_lost(n, sent.writes()) {

@@ -89,7 +89,7 @@ pub(crate) struct Request {
 }
 
 /// Up to three nodes need no allocation.
-pub(crate) type PeerLegs = SmallVec<[PeerLeg; 2]>;
+pub(crate) type PeerLegs = SmallVec<PeerLeg, 2>;
 
 /// What becomes of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

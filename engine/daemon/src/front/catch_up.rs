@@ -37,7 +37,7 @@ impl Engine {
             OnNoData::SuspendIo
         } else {
             self.front.catch_up = None;
-            options::resource(&self.local.options).map(|config| config.on_no_data).unwrap_or_default()
+            options::resource(&self.local.options).map_or_default(|config| config.on_no_data)
         };
         if core.resource_config().on_no_data != on_no_data {
             let config = ResourceConfig { on_no_data, ..core.resource_config().clone() };

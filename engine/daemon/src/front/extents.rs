@@ -63,7 +63,7 @@ impl Engine {
     /// A thread ended.
     pub(crate) fn looked(&mut self, key: u64) {
         let Some(looking) = self.front.looking.remove(&key) else { return };
-        let holes = looking.holes.lock().map(|mut h| std::mem::take(&mut *h)).unwrap_or_default();
+        let holes = looking.holes.lock().map_or_default(|mut h| std::mem::take(&mut *h));
         // The disk may have left meanwhile.
         let complete = self.core.as_ref().is_some_and(|c| c.state().disk(looking.vnr) == DiskState::UpToDate);
         self.tell_status(&looking, if complete { holes } else { Vec::new() });

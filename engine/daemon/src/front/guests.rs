@@ -144,7 +144,7 @@ impl Engine {
         let has_socket = |(vnr, size): &(&VolumeNr, &u64)| {
             **size > 0 && self.local.volumes.contains_key(&vnr.0) && !self.awaits_decision(**vnr)
         };
-        let wanted: SmallVec<[_; 8]> =
+        let wanted: SmallVec<_, 8> =
             self.front.sizes.iter().filter(has_socket).map(|(vnr, _)| *vnr).collect();
         self.close_guest_sockets(&wanted);
         for vnr in wanted {
@@ -235,7 +235,7 @@ impl Engine {
             tracing::warn!("{}/{vnr}: the guest of the previous engine has not reconnected", self.name);
             self.guest_changed(vnr);
         }
-        for vnr in self.front.guests.connections.keys().copied().collect::<SmallVec<[_; 8]>>() {
+        for vnr in self.front.guests.connections.keys().copied().collect::<SmallVec<_, 8>>() {
             self.continue_guest(vnr);
         }
     }

@@ -133,7 +133,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    fn client_ids(&self) -> SmallVec<[u64; 8]> {
+    fn client_ids(&self) -> SmallVec<u64, 8> {
         self.clients.keys().copied().collect()
     }
 }
@@ -203,7 +203,7 @@ impl Engine {
 
     fn pass_to_core(&mut self, origin: Origin, vnr: VolumeNr, request: BlockRequest) {
         let (id, kind) = (request.id, Kind::of(&request.op));
-        let device = self.local.volumes.get(&vnr.0).map(|v| v.device).unwrap_or_default();
+        let device = self.local.volumes.get(&vnr.0).map_or_default(|v| v.device);
         let (action, start, len, flush) = match request.op {
             Op::Flush => (Action::Flush, 0, 0, true),
             Op::BlockStatus { offset, len, .. } => {

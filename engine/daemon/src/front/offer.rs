@@ -40,7 +40,7 @@ impl Engine {
         let limits = self.core.as_ref().map(|core| core.limits(vnr));
         let limits =
             limits.unwrap_or(DeviceLimits { logical_block: 512, physical_block: 512, discard: false });
-        let options = self.local.volumes.get(&vnr.0).map(|v| v.device).unwrap_or_default();
+        let options = self.local.volumes.get(&vnr.0).map_or_default(|v| v.device);
         let made_for = if options.block_size.is_none() && limits.logical_block > 512 {
             self.backings.get(&vnr).and_then(|backing| backing.made_for())
         } else {

@@ -150,7 +150,7 @@ impl Engine {
 
     fn view_volume(&mut self, request: &NewView, vnr: VolumeNr, store: Store) -> Result<Volume, String> {
         let size = self.viewable_size(vnr)?;
-        let disk = self.backings.get(&vnr).map(|backing| backing.blocks()).unwrap_or_default();
+        let disk = self.backings.get(&vnr).map_or_default(|backing| backing.blocks());
         let changed = request.since.as_ref().map(|since| self.checkpoints.changed_since(vnr, since, size));
         let label = format!("{}/{vnr}: view '{}'", self.name, request.name);
         let image = Arc::new(Image::new(label, size, disk, store, changed.transpose()?)?);
@@ -169,8 +169,7 @@ impl Engine {
         let server = Server::start(&socket, export, Arc::clone(&image), self.pool.clone())
             .map_err(|e| format!("cannot listen on {}: {e}; choose another name", socket.display()))?;
         let copier = Copier::new(self.id()).map_err(|e| format!("cannot create an event descriptor: {e}"))?;
-        let scrub_records =
-            self.core.as_ref().map(|core| core.scrub_records(vnr).to_vec()).unwrap_or_default();
+        let scrub_records = self.core.as_ref().map_or_default(|core| core.scrub_records(vnr).to_vec());
         Ok(Volume { vnr, image, scrub_records, copier, server, device: None })
     }
 

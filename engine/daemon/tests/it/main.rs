@@ -1,5 +1,6 @@
 //! Real engine processes, with their sockets and disks.
 #![allow(clippy::disallowed_methods, clippy::panic, clippy::unwrap_used)]
+#![allow(clippy::needless_range_loop, reason = "the indices are node IDs")]
 
 mod at_rest;
 mod balance;

@@ -174,7 +174,12 @@ impl Writer {
                 // Every block in its turn, far from the one before.
                 let block = number * 387 % BLOCKS;
                 let mut content = Aligned([0; BLOCK]);
-                content.0.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&number.to_ne_bytes()));
+                content
+                    .0
+                    .as_chunks_mut::<8>()
+                    .0
+                    .iter_mut()
+                    .for_each(|word| word.copy_from_slice(&number.to_ne_bytes()));
                 let began = Instant::now();
                 file.write_all_at(&content.0, block * BLOCK as u64).unwrap();
                 slowest.fetch_max(began.elapsed().as_millis() as u64, Ordering::Relaxed);
@@ -184,7 +189,7 @@ impl Writer {
             for (block, number) in acknowledged.into_iter().enumerate() {
                 let mut content = Aligned([0; BLOCK]);
                 file.read_exact_at(&mut content.0, (block * BLOCK) as u64).unwrap();
-                let same = content.0.chunks_exact(8).all(|word| word == number.to_ne_bytes());
+                let same = content.0.as_chunks::<8>().0.iter().all(|word| *word == number.to_ne_bytes());
                 assert!(same, "block {block} does not hold write {number}");
             }
         });

@@ -255,7 +255,7 @@ impl State {
         let (before, (order, answer)) = (*node, node.sent?);
         node.own.voter.handle(order.request);
         node.own.answer = Some(answer);
-        node.obeyed = Some(order).filter(|_| node.own.voter.accepts(answer.term));
+        node.obeyed = node.own.voter.accepts(answer.term).then_some(order);
         if node.obeyed.is_some() && order.current.has(n) && node.own.is_whole {
             order.current.iter().for_each(|m| node.own.marks[m.idx()] = 0);
         }

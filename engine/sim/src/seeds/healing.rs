@@ -287,7 +287,7 @@ impl Run<'_> {
     fn demote_whom_others_wait_for(&mut self) {
         for n in self.w.primaries() {
             let waits = |m: usize| {
-                let connections = self.w.core(m).map(|c| c.status().connections).unwrap_or_default();
+                let connections = self.w.core(m).map_or_default(|c| c.status().connections);
                 connections.iter().any(|c| c.peer == id(n) && c.waits_for == Some(WaitsFor::PeerDemotion))
             };
             if (0..self.count()).any(waits) {
@@ -319,7 +319,7 @@ impl Run<'_> {
         };
         // Each has blocks that the other lacks. An engine that only waits for a resync is at fault.
         let lacks = |w: &World, n: usize, m: usize| {
-            let connections = w.core(n).map(|c| c.status().connections).unwrap_or_default();
+            let connections = w.core(n).map_or_default(|c| c.status().connections);
             let peer = connections.iter().find(|c| c.peer == id(m));
             peer.is_some_and(|c| c.peer_devices.iter().any(|p| p.out_of_sync_kib > 0))
         };

@@ -166,7 +166,8 @@ fn force(seed: u64) -> bool {
     run.live();
     run.demote_all();
     run.story.must(&format!("restart {forced}; run 15s"));
-    let companion = Some(run.pick(3)).filter(|_| run.rng.chance(40));
+    let picked = run.pick(3);
+    let companion = run.rng.chance(40).then_some(picked);
     let away: Vec<&str> =
         NODES.into_iter().filter(|node| *node != forced && Some(*node) != companion).collect();
     let was_current = run.story.runner.world().all_up_to_date();

@@ -74,5 +74,5 @@ fn keep_page(catalog: &Catalog, all: &mut Vec<Owned>, token: &str, entries_max: 
     }
     all.retain(|one| one.id() >= token);
     let count = if count == 0 { all.len() } else { count.min(all.len()) };
-    Ok(all.split_off(count).first().map(|next| next.id().to_owned()).unwrap_or_default())
+    Ok(all.split_off(count).first().map_or_default(|next| next.id().to_owned()))
 }

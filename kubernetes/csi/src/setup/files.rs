@@ -62,13 +62,14 @@ fn read_lines(path: &Path) -> Result<BTreeSet<String>> {
 fn digest(path: &Path, target: &Path) -> Result<String> {
     let link = path.read_link().map(|link| link.into_os_string().into_encoded_bytes());
     let contents = link.or_else(|_| fs::read(path)).map_err(failed("read", path))?;
-    Ok(format!("{:x}  {}", Sha256::digest(contents), target.display()))
+    Ok(format!("{}  {}", palisade_os::hex(&Sha256::digest(contents)), target.display()))
 }
 
 fn copy(source: &DirEntry, target: &Path) -> Result<bool> {
     let path = source.path();
     let Ok(link) = path.read_link() else {
-        return write(target, &fs::read(path).map_err(failed("read", path))?, source.metadata()?.mode());
+        let mode = path.metadata().map_err(failed("read", path))?.mode();
+        return write(target, &fs::read(path).map_err(failed("read", path))?, mode);
     };
     if target.read_link().is_ok_and(|old| old == link) {
         return Ok(false);

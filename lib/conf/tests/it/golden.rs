@@ -18,7 +18,7 @@ fn cases() -> BTreeMap<String, Case> {
 }
 
 fn text(case: &Case, file: &str) -> String {
-    case.get(file).map(|bytes| String::from_utf8(bytes.clone()).unwrap()).unwrap_or_default()
+    case.get(file).map_or_default(|bytes| String::from_utf8(bytes.clone()).unwrap())
 }
 
 #[derive(Debug, PartialEq, Eq, Default, Clone)]

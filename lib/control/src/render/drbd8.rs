@@ -75,7 +75,7 @@ fn marks(resource: &ResourceStatus, peer: Option<&PeerDeviceStatus>, log_held: b
         || resource.suspended_no_data
         || resource.suspended_fencing
         || resource.suspended_quorum;
-    let paused = peer.map(|p| p.resync_suspended).unwrap_or_default();
+    let paused = peer.map_or_default(|p| p.resync_suspended);
     let mark = |on, mark| if on { mark } else { '-' };
     let all = [
         if suspended { 's' } else { 'r' },

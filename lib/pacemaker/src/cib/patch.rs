@@ -80,7 +80,7 @@ fn changes_between(have: &Location, wanted: &Location) -> Vec<Element> {
         .map(|path| Element::new("change", &[("operation", "delete"), ("path", &path)]))
         .collect();
     let kept = have.admitted.len() - changes.len();
-    let new = wanted.to_element().children.pop().map(|rule| rule.children).unwrap_or_default();
+    let new = wanted.to_element().children.pop().map_or_default(|rule| rule.children);
     let added = added.filter_map(|one| new.iter().find(|e| e.id() == Some(one.id.as_str())));
     changes.extend(added.enumerate().map(|(index, one)| create(&rule, kept + index, one.clone())));
     changes

@@ -132,7 +132,9 @@ impl Element {
         // Writing to a string cannot fail.
         let _ = write!(out, "<{}", self.name);
         for (name, value) in &self.attributes {
-            let _ = write!(out, " {name}=\"{}\"", escape(value));
+            // A parser reads these as spaces.
+            let value = escape(value).replace('\n', "&#10;").replace('\t', "&#9;");
+            let _ = write!(out, " {name}=\"{value}\"");
         }
         if self.children.is_empty() {
             out.push_str("/>");
@@ -152,12 +154,11 @@ fn is_name(text: &str) -> bool {
 }
 
 fn read_start(start: &BytesStart<'_>) -> Result<Element, ParseError> {
-    let text = |bytes: &[u8]| start.decoder().decode(bytes).map(std::borrow::Cow::into_owned);
-    let mut element = Element { name: text(start.name().as_ref())?, ..Element::default() };
+    let mut element = Element { name: start.name().as_ref().to_owned(), ..Element::default() };
     for attribute in start.attributes() {
         let attribute = attribute?;
-        let value = attribute.unescape_value()?;
-        element.attributes.push((text(attribute.key.as_ref())?, value.into_owned()));
+        let value = attribute.normalized_value(quick_xml::XmlVersion::Implicit1_0)?;
+        element.attributes.push((attribute.key.as_ref().to_owned(), value.into_owned()));
     }
     Ok(element)
 }
@@ -168,7 +169,7 @@ mod tests {
 
     #[test]
     fn what_is_read_is_written_again() {
-        let text = r#"<a x="1 &lt; 2 &amp; &quot;3&quot;"><b/><c y="ä"><d/></c></a>"#;
+        let text = r#"<a x="1 &lt; 2 &amp; &quot;3&quot;"><b/><c y="ä&#10;&#9;"><d/></c></a>"#;
         let read = Element::parse(text).unwrap();
         assert_eq!(read.get("x"), Some("1 < 2 & \"3\""));
         assert_eq!(Element::parse(&read.to_xml()).unwrap(), read);

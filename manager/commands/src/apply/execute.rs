@@ -47,7 +47,7 @@ impl Executor<'_> {
 
     fn step(&self, step: &Step, plan: &[Step]) -> Result<()> {
         let (name, via) = (step.name.clone(), self.nodes(&step.name));
-        let options = |schedule: Option<Schedule>| schedule.map(Into::into).unwrap_or_default();
+        let options = |schedule: Option<Schedule>| schedule.map_or_default(Into::into);
         let leavers = || {
             plan.iter().filter_map(|other| match other.action {
                 Action::Remove(Part::Node(_, role)) if other.name == step.name => Some(role),

@@ -33,7 +33,7 @@ impl Owner {
         Self {
             name: name.to_owned(),
             ids,
-            hosts: load_layout(name).map(|layout| layout.hosts()).unwrap_or_default(),
+            hosts: load_layout(name).map_or_default(|layout| layout.hosts()),
             is_configured: settings.is_some(),
             since_ms: unused.map_or(0, |settings| settings.since.saturating_mul(1000)),
         }

@@ -68,7 +68,7 @@ pub fn run(args: &Args) -> Result<()> {
     let cibs = facts.iter().filter_map(|(_, facts)| Cib::parse(facts.cib.as_deref()?).ok());
     let newest = cibs.max_by_key(Cib::version);
     let resources = newest.iter().flat_map(primitives).filter(|one| !is_fence_device(one));
-    let services = newest.as_ref().map(Service::all).unwrap_or_default();
+    let services = newest.as_ref().map_or_default(Service::all);
     let owner =
         |id| services.iter().find(|service| service.has(id)).map_or(id, |service| service.name.as_str());
     let resources: BTreeSet<&str> = resources.filter_map(|one| one.id()).map(owner).collect();

@@ -23,7 +23,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let node = &args.node;
-    let only = args.volume.as_ref().map(|volume| format!(" --volume {volume}")).unwrap_or_default();
+    let only = args.volume.as_ref().map_or_default(|volume| format!(" --volume {volume}"));
     let site = Site::lock(&[], &format!("node forget {node}{only}"))?;
     let mut changes = pending::collect(&site.nodes);
     changes.retain(|change| change.nodes.contains(node));

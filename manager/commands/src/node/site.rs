@@ -65,7 +65,7 @@ impl NewcomerArgs {
             network: self.cluster_network.clone(),
             fence_devices: self.fence_devices.clone(),
         };
-        Ok(Some(args).filter(|_| !Conf::member_names().is_empty()))
+        Ok((!Conf::member_names().is_empty()).then_some(args))
     }
 }
 

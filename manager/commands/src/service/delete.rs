@@ -81,7 +81,7 @@ pub fn run(args: &Args) -> Result<()> {
         [format!("{name}: would be stopped and removed from the cluster; its volume would be {fate}")]
     })?;
     nodes.claim(Some(name), &Parties::of_cluster(&nodes))?;
-    let option = args.delete_volume.as_ref().map(|_| format!(" --delete-volume {name}")).unwrap_or_default();
+    let option = args.delete_volume.as_ref().map_or_default(|_| format!(" --delete-volume {name}"));
     let command = format!("palisade service delete {name}{option}");
     everywhere(
         &nodes,

@@ -41,7 +41,7 @@ pub fn run(name: &str) -> Result<Details> {
         let failures = status.failures.iter().filter(|one| one.resource == id);
         Resource {
             id: id.to_owned(),
-            agent: cib.resource(id).map(agent_of).unwrap_or_default(),
+            agent: cib.resource(id).map_or_default(agent_of),
             roles: status.active(id).filter_map(|one| Some((one.node.clone()?, one.role.clone()))).collect(),
             failures: failures
                 .map(|one| format!("{} of {id} on {}: {}", one.action, one.node, one.reason))

@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> Result<()> {
     );
     outln!(
         "{name}: {replicas} replicas{}; a lost node is replaced {when}",
-        pool.map(|pool| format!(" in pool {pool}")).unwrap_or_default()
+        pool.map_or_default(|pool| format!(" in pool {pool}"))
     );
     Ok(())
 }

@@ -19,7 +19,7 @@ pub fn problems(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
 fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
     let views: BTreeMap<&String, &HostView> = views.iter().map(|view| (&view.resource, view)).collect();
     let domains = std::cell::LazyCell::new(|| {
-        manager::peek(&call::known_group()).map(|group| catalog::domains(&group.members)).unwrap_or_default()
+        manager::peek(&call::known_group()).map_or_default(|group| catalog::domains(&group.members))
     });
     let of = |volume @ Volume { name, policy, nodes, .. }: &Volume| {
         let (wanted, own) = (policy.as_ref()?.replicas, nodes.iter().find(|node| is_local(node))?);

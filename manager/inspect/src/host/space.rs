@@ -20,7 +20,7 @@ const WARNING_PERCENT: u64 = 95;
 const STATE_DIRECTORIES: [&str; 2] = ["/var/lib/palisade", "/var/lib/pacemaker"];
 
 pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
-    let services = std::cell::LazyCell::new(|| super::cib().as_ref().map(Service::all).unwrap_or_default());
+    let services = std::cell::LazyCell::new(|| super::cib().as_ref().map_or_default(Service::all));
     let of = |name: &str, Mount { mount_point, writable, .. }: Mount| {
         let at = mount_point.display();
         if !writable {

@@ -136,10 +136,7 @@ impl Forecast<'_> {
             ("starting", _) => return None,
             ("unknown", _) => {
                 let link = self.service.replicas.iter().find_map(|node| self.missing_link(node));
-                format!(
-                    "the cluster has no quorum{}",
-                    link.map(|why| format!(", and {why}")).unwrap_or_default()
-                )
+                format!("the cluster has no quorum{}", link.map_or_default(|why| format!(", and {why}")))
             }
             (_, Some(lost)) => match self.fencing_obstacle(lost) {
                 Some(why) => format!(

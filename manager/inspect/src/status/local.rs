@@ -286,7 +286,7 @@ pub fn report(timeout: Duration) -> Report {
         Vec::from_iter(space::of_node()),
     ];
     let mut backups = BTreeMap::from_iter(record::summaries());
-    let checksums = config.as_ref().map(host::files::checksums).unwrap_or_default();
+    let checksums = config.as_ref().map_or_default(host::files::checksums);
     for resource in &mut resources {
         resource.checksum = checksums.get(&resource.name).copied();
         resource.backup = backups.remove(&resource.name);
@@ -444,7 +444,7 @@ fn cluster() -> Option<Cluster> {
             .mount
             .as_ref()
             .zip(service.members.first().and_then(|id| status.active(id).next()?.node.as_ref()));
-        let hint = mounted.map(|(at, node)| format!("; {at} is mounted on {node}")).unwrap_or_default();
+        let hint = mounted.map_or_default(|(at, node)| format!("; {at} is mounted on {node}"));
         Some((
             service.name.clone(),
             format!("{action} of {resource} has failed on {node}: {}{hint}", reason.trim_end_matches('.')),

@@ -172,7 +172,7 @@ impl Status {
             .values()
             .filter_map(|report| report.cluster.as_ref())
             .max_by_key(|cluster| cluster.has_quorum);
-        let services = cluster.map(|cluster| cluster.services.clone()).unwrap_or_default();
+        let services = cluster.map_or_default(|cluster| cluster.services.clone());
         let mut volumes = volume::all(&reports);
         let risks = cluster.map_or_else(
             || forecast::without_cluster(&reports),
@@ -206,7 +206,7 @@ impl Status {
         let health =
             all.chain(pending.iter().any(is_due).then_some(Health::Warning)).max().unwrap_or(Health::Ok);
         let health = if volumes.is_empty() && nodes.len() < 2 { Health::Unknown } else { health };
-        let mut unconverted = cluster.map(|cluster| cluster.unconverted.clone()).unwrap_or_default();
+        let mut unconverted = cluster.map_or_default(|cluster| cluster.unconverted.clone());
         // A guest has no native agent.
         unconverted
             .retain(|name| !services.iter().any(|service| service.name == *name && service.kind == "kvm"));
@@ -245,7 +245,7 @@ impl Node {
         // A small tiebreaker need not have ssh.
         let mut members = volumes.iter().flat_map(|volume| &volume.members);
         let is_only_voter = !is_member && !members.any(|member| member.node == name && member.has_disk);
-        let problems = report.map(|report| report.problems.clone()).unwrap_or_default();
+        let problems = report.map_or_default(|report| report.problems.clone());
         let is_fine = (state == "up" || state == "no-ssh" && is_only_voter)
             && problems.iter().all(|one| one.level < Level::Weak);
         Self {
@@ -256,8 +256,8 @@ impl Node {
             in_cluster: is_member,
             error: answer.as_ref().err().cloned(),
             version: report.map(|report| report.version.clone()),
-            old_engines: report.map(|report| report.old_engines.clone()).unwrap_or_default(),
-            pools: report.map(|report| report.pools.clone()).unwrap_or_default(),
+            old_engines: report.map_or_default(|report| report.old_engines.clone()),
+            pools: report.map_or_default(|report| report.pools.clone()),
             problems,
         }
     }

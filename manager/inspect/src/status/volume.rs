@@ -457,7 +457,7 @@ impl Volume {
             reports.iter().flat_map(|report| &report.hosts).map(|host| (&*host.name, host)).collect();
         let evidence = Evidence { reports, answered, hosts: hosts.into_values().collect() };
         let (leader, links) = (evidence.leader(), evidence.links());
-        let current = leader.map(|leader| evidence.current(leader)).unwrap_or_default();
+        let current = leader.map_or_default(|leader| evidence.current(leader));
         let members: Vec<Member> = evidence.hosts.iter().map(|host| evidence.member(host, leader)).collect();
         let copies = members.iter().filter(|member| member.has_disk && member.lag.is_none()).count();
         let trails =
@@ -594,7 +594,7 @@ impl Volume {
             "{} of {}{}",
             self.current_copies,
             self.copies,
-            since.map(|at| format!(" since {at}")).unwrap_or_default()
+            since.map_or_default(|at| format!(" since {at}"))
         )
     }
 }

@@ -23,10 +23,7 @@ struct Identity {
 /// A damaged file counts as none. The other replicas have the IDs too.
 pub fn read(name: &str) -> Ids {
     let stored: Option<Identity> = IDENTITIES.read(name).ok().flatten();
-    stored
-        .filter(|stored| stored.host == palisade_os::hostname())
-        .map(|stored| stored.ids)
-        .unwrap_or_default()
+    stored.filter(|stored| stored.host == palisade_os::hostname()).map_or_default(|stored| stored.ids)
 }
 
 pub fn add(name: &str, ids: &Ids) -> Result<()> {

@@ -177,8 +177,7 @@ impl Upload {
 
     /// Fails if restic will not finish.
     fn progress(&mut self) -> Result<Progress> {
-        let (state, stderr) =
-            (&self.mounted.state, self.restic.as_ref().map(Running::stderr).unwrap_or_default());
+        let (state, stderr) = (&self.mounted.state, self.restic.as_ref().map_or_default(Running::stderr));
         let failure = || restic::failure(&self.repository, &stderr);
         ensure!(!restic::is_saving_in_vain(&stderr), failure());
         let read = state.bytes_read.load(Relaxed);

@@ -98,7 +98,7 @@ nodelist {{
                 || ["is-enabled", "is-active"].iter().any(|state| tool::unit_is(state, "pacemaker"))
         };
         let conf = Self::installed().ok().filter(|conf| !conf.is_placeholder()).filter(has_pacemaker);
-        conf.map(|conf| conf.node_names()).unwrap_or_default()
+        conf.map_or_default(|conf| conf.node_names())
     }
 
     /// The software that this node's Corosync belongs to, unless that is Pacemaker.

@@ -69,7 +69,7 @@ impl Volume {
         };
         let nodes = hosts().flat_map(|(host, view)| {
             let is_diskless = is_diskless(view);
-            let address = host.address.as_ref().map(|address| address.host.to_string()).unwrap_or_default();
+            let address = host.address.as_ref().map_or_default(|address| address.host.to_string());
             let names = host.names().into_owned().into_iter();
             names.map(move |name| Node { name: name.to_string(), is_diskless, address: address.clone() })
         });
@@ -149,7 +149,7 @@ fn view(resource: &Resource, host: &Host) -> Result<HostView> {
     // A floating section is for whoever is called by its address.
     let name = match &host.kind {
         HostKind::Floating(address) => address.host.to_string(),
-        kind => kind.names().first().map(ToString::to_string).unwrap_or_default(),
+        kind => kind.names().first().map_or_default(ToString::to_string),
     };
     Ok(resource.view_as(&HostIdentity { name, addresses: Vec::new() })?)
 }
@@ -158,14 +158,13 @@ fn view(resource: &Resource, host: &Host) -> Result<HostView> {
 fn device(views: &[HostView], resource: &str, vnr: Option<u32>) -> Result<String> {
     let numbers: Vec<String> = views
         .first()
-        .map(|view| view.volumes.iter().map(|volume| volume.vnr.to_string()).collect())
-        .unwrap_or_default();
+        .map_or_default(|view| view.volumes.iter().map(|volume| volume.vnr.to_string()).collect());
     let mut devices = views.iter().filter_map(|view| {
         let mut volumes = view.volumes.iter();
         volumes.find(|volume| vnr.is_none_or(|vnr| volume.vnr == vnr))
     });
     let Some(first) = devices.next() else {
-        let wanted = vnr.map(|vnr| format!(" {vnr}")).unwrap_or_default();
+        let wanted = vnr.map_or_default(|vnr| format!(" {vnr}"));
         bail!("'{resource}' has no volume{wanted}; its volumes are {}", numbers.join(", "));
     };
     if devices.all(|other| other.device == first.device) {

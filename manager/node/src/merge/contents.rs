@@ -186,7 +186,7 @@ impl Scan<'_> {
         let signature = self.probe(first)?;
         if is_physical_volume(&signature) {
             let group = self.physical_volume(first).ok().and_then(|physical| physical.group);
-            return Ok(vec![format!("inner group {}", group.map(|group| group.id).unwrap_or_default())]);
+            return Ok(vec![format!("inner group {}", group.map_or_default(|group| group.id))]);
         }
         // An equal UUID alone means nothing: guests are cloned.
         let member = signature.get("UUID").filter(|_| signature.contains_key("UUID_SUB"));

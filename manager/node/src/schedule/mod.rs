@@ -54,7 +54,7 @@ impl Options {
             return Ok(None);
         }
         const INCOMPLETE: &str = "a new schedule needs --every and --keep";
-        let kept = old.map(|old| old.retention).unwrap_or_default();
+        let kept = old.map_or_default(|old| old.retention);
         let every_seconds = self.every.map(|every| every.as_secs()).or(old.map(|old| old.every_seconds));
         Ok(Some(Rules {
             id: old.map_or_else(palisade_os::random_hex, |old| Ok(old.id.clone()))?,

@@ -76,7 +76,7 @@ impl Contents {
     }
 
     fn digest(&self) -> String {
-        format!("{:x}", Sha256::digest(&self.0))
+        palisade_os::hex(&Sha256::digest(&self.0))
     }
 }
 

@@ -257,7 +257,7 @@ impl Service {
         let of = |id: &'s String| status.active(id).find(|instance| instance.is_settled)?.node.as_deref();
         let node = of(self.members.first()?)?;
         let is_online = status.node(node).is_some_and(|node| node.is_online);
-        Some(node).filter(|_| is_online && self.members.iter().all(|id| of(id) == Some(node)))
+        (is_online && self.members.iter().all(|id| of(id) == Some(node))).then_some(node)
     }
 
     /// Whether any part of its group is active.

@@ -74,7 +74,7 @@ pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
     }
     let of = |name: &str| answers.iter().find(|(node, _)| node == name).map(|(_, found)| found);
     // What the active node lacks is a reason to leave it.
-    let mut reasons = of(to).map(|theirs| theirs.errors(to, question)).unwrap_or_default();
+    let mut reasons = of(to).map_or_default(|theirs| theirs.errors(to, question));
     if let (Some(own), Some(theirs)) = (of(from), of(to)) {
         reasons.extend(requirements::mismatches(&question.kind, (from, own), (to, theirs)));
     }

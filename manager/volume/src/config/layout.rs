@@ -36,7 +36,7 @@ pub const IDENTITY_MARK: &str = "# Identity: ";
 
 /// The identity of the volume that was created with this random secret.
 pub fn identity_of(secret: &str) -> String {
-    format!("{:.32x}", Sha256::digest(secret))
+    palisade_os::hex(&Sha256::digest(secret)[..16])
 }
 
 /// `rs-discard-granularity`: a resync does not allocate areas of this size that are all zeroes. It is the smallest chunk
@@ -302,6 +302,11 @@ pub mod tests {
                 member(2, "charlie", None),
             ],
         }
+    }
+
+    #[test]
+    fn an_identity_keeps_its_stored_form() {
+        assert_eq!(identity_of("abc"), "ba7816bf8f01cfea414140de5dae2223");
     }
 
     #[test]

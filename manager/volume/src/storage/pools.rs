@@ -146,7 +146,7 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
         let own = disks.iter().filter(|(_, path)| path.parent() == parent.parent());
         // Asking for its space would create the directory.
         let is_missing = matches!(&pool, Pool::Files { directory } if !directory.exists());
-        let space = Some(&pool).filter(|_| !is_missing)?.space().ok()?;
+        let space = (!is_missing).then_some(&pool)?.space().ok()?;
         let volumes = own.map(|(resource, _)| resource.clone()).collect();
         Some(Usage {
             name,

@@ -74,7 +74,7 @@ impl Tag {
     /// `VOLUME:LABEL:TIME:BYTES:SCHEDULE[:DEVICE_UUID]`. LVM allows few characters in a tag.
     fn text(&self, device_uuid: Option<u64>) -> String {
         let Self { volume, label, time_ms, bytes, schedule } = self;
-        let device = device_uuid.map(|uuid| format!(":{uuid:x}")).unwrap_or_default();
+        let device = device_uuid.map_or_default(|uuid| format!(":{uuid:x}"));
         format!("{volume}:{label}:{time_ms}:{bytes}:{}{device}", schedule.as_deref().unwrap_or_default())
     }
 

@@ -32,7 +32,7 @@ pub fn confirmed(
 ) -> Result<(Source, Vec<String>)> {
     let mut reasons = Errors::default();
     let mut probed = Vec::new();
-    let label = copies.first().map(|(_, copy)| copy.label.clone()).unwrap_or_default();
+    let label = copies.first().map_or_default(|(_, copy)| copy.label.clone());
     for (node, copy) in copies.into_iter().filter(|(node, _)| from.is_none_or(|from| from == node)) {
         let task = Task::Probe { name: view.name().to_owned(), label: copy.label };
         probed.extend(reasons.ok(view.nodes.get(&node)?.request(&task.into())).map(|found| (node, found)));

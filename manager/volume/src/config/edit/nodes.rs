@@ -72,7 +72,7 @@ impl<'t> Parts<'t> {
         let is_model =
             |hosts: &[String]| contain(hosts, old) && !hosts.iter().any(|host| self.layout.is_async(host));
         let model = self.groups.iter().find(|(_, hosts)| is_model(hosts));
-        let children = model.map(|(one, _)| one.children()).unwrap_or_default();
+        let children = model.map_or_default(|(one, _)| one.children());
         let options = children.into_iter().filter(|one| one.is("net") || one.is("disk") || one.is("volume"));
         let options: String =
             options.filter_map(|one| text.get(one.span)).flat_map(|one| ["\n        ", one]).collect();
