@@ -27,6 +27,9 @@ const STAGING_LEN: usize = 128 << 10;
 const DIRECT_MIN: usize = 16 << 10;
 /// Bytes asked for after such a payload: enough for the head of the next packet, whose payload is probably as large.
 const HEAD_LEN: usize = 256;
+/// Outgoing headers share blocks of this size, until less than [`HEAD_ROOM_MIN`] is left.
+const HEAD_BLOCK: usize = 2048;
+const HEAD_ROOM_MIN: usize = 64;
 /// Queued bytes beyond which front ends wait.
 pub const SEND_QUEUE_SOFT: usize = 32 << 20;
 /// Bytes of one send; its last chunk may exceed that.
@@ -206,6 +209,10 @@ impl Outbound {
             let chunk = self.head.split().freeze();
             self.queued += chunk.len();
             self.queue.push_back(chunk);
+            // Left to itself, a buffer that began small is allocated again for each packet.
+            if self.head.capacity() < HEAD_ROOM_MIN {
+                self.head.reserve(HEAD_BLOCK);
+            }
         }
     }
 
