@@ -456,7 +456,7 @@ fn metrics_are_served_and_strangers_are_not() {
         let script = "import socket,sys\ns=socket.create_connection((sys.argv[1].rsplit(':',1)[0],\
                       int(sys.argv[1].rsplit(':',1)[1])),10,(sys.argv[2],0))\ns.sendall(bytes.fromhex(sys.argv[3]))\n\
                       try: print(len(s.recv(100)))\nexcept ConnectionResetError: print(0)";
-        let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+        let hex = palisade_os::hex(bytes);
         let out = Command::new("python3").args(["-c", script, &address, from, &hex]).output().unwrap();
         String::from_utf8(out.stdout).unwrap().trim() == "0"
     };

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use palisade_os::file::{self, failed};
 use sha2::{Digest, Sha256};
-use walkdir::{DirEntry, WalkDir};
+use walkdir::WalkDir;
 
 /// One absolute path on each line.
 const MANIFEST: &str = "lib/palisade/installed-files";
@@ -42,7 +42,7 @@ pub fn install(tree: &Path, prefix: &Path) -> Result<usize> {
             );
             paths.insert(target.display().to_string());
             digests.insert(digest(source.path(), &target)?);
-            copies.push((source, target));
+            copies.push((source.into_path(), target));
         }
     }
     // First, so that the next attempt recognises the files of an interrupted one.
@@ -65,8 +65,7 @@ fn digest(path: &Path, target: &Path) -> Result<String> {
     Ok(format!("{}  {}", palisade_os::hex(&Sha256::digest(contents)), target.display()))
 }
 
-fn copy(source: &DirEntry, target: &Path) -> Result<bool> {
-    let path = source.path();
+fn copy(path: &Path, target: &Path) -> Result<bool> {
     let Ok(link) = path.read_link() else {
         let mode = path.metadata().map_err(failed("read", path))?.mode();
         return write(target, &fs::read(path).map_err(failed("read", path))?, mode);
