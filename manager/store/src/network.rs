@@ -126,6 +126,22 @@ impl Peer {
         let answer = self.send(request).await.and_then(|answer| Ok(serde_json::from_value(answer)?));
         answer.map_err(|error| Unreachable::new(&error))
     }
+
+    async fn ballot(
+        &self,
+        kind: fn(VoteRequest<Types>) -> Request,
+        request: VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let own = request.vote.leader_id;
+        let mut response: VoteResponse<Types> = self.call(kind(request)).await?;
+        // A node that was restored from a backup can be refused with a later vote for itself. openraft 0.10.2 adopts that
+        // vote but continues the campaign, and could then lead in a term that it has used before. A vote for another node ends it.
+        let theirs = &mut response.vote.leader_id;
+        if !response.vote_granted && theirs.node_id == own.node_id && theirs.term >= own.term {
+            theirs.node_id = self.id;
+        }
+        Ok(response)
+    }
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -148,7 +164,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Request::PreVote(request)).await?)
+        self.ballot(Request::PreVote, request).await
     }
 
     async fn vote(
@@ -156,7 +172,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Request::Vote(request)).await?)
+        self.ballot(Request::Vote, request).await
     }
 
     async fn full_snapshot(
