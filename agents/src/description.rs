@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use palisade_pacemaker::Environment;
 use quick_xml::escape::escape;
+use quick_xml::events::attributes::Attribute;
 
 /// Type of a parameter in the meta-data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +132,7 @@ impl Description<'_> {
             element(&mut xml, "    ", "shortdesc", definition.short);
             let _ = write!(xml, "    <content type=\"{}\"", definition.kind.word());
             if let Some(default) = definition.default {
-                let _ = write!(xml, " default=\"{}\"", escape(default));
+                let _ = write!(xml, " default=\"{}\"", Attribute::from(("default", default)).value);
             }
             xml.push_str("/>\n  </parameter>\n");
         }

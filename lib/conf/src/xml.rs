@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use quick_xml::escape::escape;
+use quick_xml::events::attributes::Attribute;
 use std::fmt::Write as _;
 
 use crate::dump::{DumpOptions, Writer};
@@ -57,6 +57,11 @@ struct Xml {
     text: String,
     /// What is open, the innermost last.
     tags: Vec<&'static str>,
+}
+
+/// Unlike `quick_xml::escape::escape`, it also escapes tabs and newlines, which a parser reads as spaces in an attribute.
+fn escape(text: impl AsRef<str>) -> String {
+    Attribute::from(("", text.as_ref())).value.into_owned()
 }
 
 /// `<TAG family="F" port="P">ADDRESS</TAG>`

@@ -182,3 +182,14 @@ fn a_standby_node_dumps_a_resource_whose_address_it_lacks() {
     assert!(config.dump_resource("r0", &host("10.9.9.9"), options).is_ok());
     assert!(config.dump(&host("10.9.9.9"), options).is_err());
 }
+
+#[test]
+fn a_tab_in_an_option_survives_an_xml_parser() {
+    let config = load(
+        "resource r0 { device minor 0; disk /dev/a; handlers { split-brain \"a\tb\"; }
+             on a { address 10.0.0.1:7; } on b { address 10.0.0.2:7; } }",
+    );
+    let host = HostIdentity { name: "a".to_owned(), addresses: vec!["10.0.0.1".parse().unwrap()] };
+    let xml = config.dump_xml(&host, palisade_conf::dump::DumpOptions::default()).unwrap();
+    assert!(xml.contains(r#"value="a&#9;b""#), "{xml}");
+}

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use quick_xml::Reader;
-use quick_xml::escape::escape;
+use quick_xml::events::attributes::Attribute;
 use quick_xml::events::{BytesStart, Event};
 
 use crate::ParseError;
@@ -132,8 +132,7 @@ impl Element {
         // Writing to a string cannot fail.
         let _ = write!(out, "<{}", self.name);
         for (name, value) in &self.attributes {
-            // A parser reads these as spaces.
-            let value = escape(value).replace('\n', "&#10;").replace('\t', "&#9;");
+            let Attribute { value, .. } = (name.as_str(), value.as_str()).into();
             let _ = write!(out, " {name}=\"{value}\"");
         }
         if self.children.is_empty() {

@@ -1,6 +1,6 @@
 //! The form of the CIB: a `configuration` element for `cibadmin`.
 
-use quick_xml::escape::escape;
+use quick_xml::events::attributes::Attribute;
 
 use super::cluster::{Cluster, Constraint, Primitive, Resource, Role, RoleNames};
 
@@ -19,8 +19,10 @@ impl Writer {
 
     /// An element with attributes and content; without content it is closed at once.
     fn element(&mut self, name: &str, attributes: &[(&str, &str)], content: impl FnOnce(&mut Self)) {
-        let attributes: String =
-            attributes.iter().map(|(name, value)| format!(" {name}=\"{}\"", escape(*value))).collect();
+        let attributes: String = attributes
+            .iter()
+            .map(|(name, value)| format!(" {name}=\"{}\"", Attribute::from((*name, *value)).value))
+            .collect();
         let start = self.out.len();
         self.line(&format!("<{name}{attributes}>"));
         let inside = self.out.len();
