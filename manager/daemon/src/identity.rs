@@ -217,6 +217,12 @@ impl ClientCertVerifier for OwnCa {
 mod tests {
     use super::*;
 
+    /// The record has fingerprints and tokens in this form.
+    #[test]
+    fn a_digest_is_sha_256_in_lower_case_hex() {
+        assert_eq!(digest(b"abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+    }
+
     fn identity() -> Identity {
         let directory = tempfile::tempdir().unwrap();
         Identity::create(directory.path(), "alice").unwrap();

@@ -93,6 +93,17 @@ fn write(target: &Path, contents: &[u8], mode: u32) -> Result<bool> {
 mod tests {
     use super::*;
 
+    /// A later release recognises its files by these lines.
+    #[test]
+    fn a_digest_is_a_line_of_sha256sum() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "abc").unwrap();
+        assert_eq!(
+            digest(file.path(), "sbin/a".as_ref()).unwrap(),
+            "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  sbin/a"
+        );
+    }
+
     #[test]
     fn only_its_own_files_are_replaced() {
         let work = tempfile::tempdir().unwrap();

@@ -180,3 +180,17 @@ pub fn prune(service: &str, kept: &[File]) -> Result<()> {
 pub fn damaged_records() -> Vec<Damaged> {
     WRITTEN.damaged::<BTreeSet<String>>("copy it from another replica of 'NAME', or remove it")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A later release recognises its copies by it.
+    #[test]
+    fn a_digest_is_sha_256_in_lower_case_hex() {
+        assert_eq!(
+            Contents("abc".to_owned()).digest(),
+            "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
+        );
+    }
+}
