@@ -253,6 +253,38 @@ fn members_of_a_cluster_are_reinstalled_and_retired() {
 }
 
 #[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn an_interrupted_move_takes_its_service_off_the_node_that_leaves() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
+    succeeds(&lab, "alice", "palisade node add dave");
+    succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
+    let io =
+        |command: &str| format!("qemu-io -f raw -c '{command} -P 7 0 64k' -c flush nbd://10.43.70.100/disk");
+    succeeds(&lab, "alice", &format!("{} && palisade service move disk bob", io("write")));
+    let command = "palisade volume move disk bob dave";
+    fails(&lab, "alice", command, &["is in use", "palisade service move disk"]);
+    succeeds(&lab, "alice", "palisade service move disk alice");
+
+    // It keeps the move waiting for the resync.
+    let handler = "common { handlers { before-resync-target \"test -e /root/resync || exit 3\"; } }";
+    succeeds(&lab, "dave", &format!("mkdir -p /etc/drbd.d && echo '{handler}' >/etc/drbd.d/a.res"));
+    let mut running = lab.begin("alice", &["sh", "-c", command]).unwrap();
+    shows(&lab, "dave", "palisade drbdadm status disk", "Inconsistent");
+    let job = job_of(&lab, "charlie", "volume move");
+    lab.power_cut("alice").unwrap();
+    running.wait().unwrap();
+    shows(&lab, "bob", "palisade drbdadm role disk", "Primary");
+    power_on(&lab, "alice");
+    succeeds(&lab, "dave", "touch /root/resync && palisade drbdadm adjust disk");
+    succeeds(&lab, "charlie", &format!("palisade job wait {job}"));
+    succeeds(&lab, "bob", "test ! -e /etc/drbd.d/disk.res");
+    healthy(&lab, "alice");
+    succeeds(&lab, "alice", &io("read"));
+}
+
+#[test]
 fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);

@@ -170,7 +170,9 @@ impl Plan {
         }
         if let Some(host) = leaver {
             hosts.remove(host);
-            let is_moved = request.changes_cluster && view.is_service();
+            // A failover may have put the service there since the command began. `finish` moves it when the new copy is in sync.
+            let has_begun = self.join.as_ref().is_some_and(|join| !matches!(join.start, Start::New(_)));
+            let is_moved = (request.changes_cluster || has_begun) && view.is_service();
             if view.state(host).is_some_and(|state| state.role == Role::Primary) && !is_moved {
                 let absent = view.absent_replicas();
                 let how = if view.is_service() && !absent.is_empty() {
