@@ -105,6 +105,12 @@ pub fn delete_token(name: &str) -> Call<()> {
     Call::new("DELETE", &format!("/v1/tokens/{}", segment(name)), ())
 }
 
+/// Makes a suspended token valid again. Returns whether it was suspended.
+#[must_use]
+pub fn resume_token(name: &str) -> Call<bool> {
+    Call::new("POST", "/local/resume-token", name)
+}
+
 /// Creates a join token.
 #[must_use]
 pub fn invite(invite: &Invite) -> Call<Secret> {
@@ -218,6 +224,18 @@ pub fn revoke_deletion(change: &str) -> Call<()> {
 #[must_use]
 pub fn update_volume(operation: &str, update: &Update) -> Call<()> {
     Call::new("POST", "/local/volumes", (operation, update))
+}
+
+/// Has the manager copy this node's [holds](crate::holders) into the record now. It retries by itself if that fails.
+#[must_use]
+pub fn record_holds() -> Call<()> {
+    Call::new("POST", "/local/holds", ())
+}
+
+/// Removes this node's hold on a volume from the record.
+#[must_use]
+pub fn release(name: &str) -> Call<()> {
+    Call::new("DELETE", &format!("/local/holds/{}", segment(name)), ())
 }
 
 /// Changes the settings of a member.

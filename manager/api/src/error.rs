@@ -20,7 +20,7 @@ pub struct Error {
 pub enum Code {
     /// The request is malformed.
     Invalid,
-    /// The token is missing, unknown or expired.
+    /// The token is missing, unknown, expired or suspended.
     Unauthorized,
     /// The token does not allow the request.
     Forbidden,
@@ -68,7 +68,8 @@ impl Code {
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
-        let is_token = matches!(refusal, Refusal::UnknownToken | Refusal::ExpiredToken);
+        let is_token =
+            matches!(refusal, Refusal::UnknownToken | Refusal::ExpiredToken | Refusal::SuspendedToken);
         (if is_token { Code::Unauthorized } else { Code::Conflict }).with(refusal.to_string())
     }
 }

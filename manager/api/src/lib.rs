@@ -6,6 +6,7 @@ pub mod action;
 pub mod call;
 pub mod client;
 mod error;
+pub mod holders;
 pub mod job;
 pub mod journal;
 pub mod text;

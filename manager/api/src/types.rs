@@ -26,6 +26,9 @@ pub struct Group {
     pub members: Vec<Member>,
     /// What is wrong with this node's manager.
     pub problems: Vec<String>,
+    /// The names of the API tokens that are refused since the managers were restored from backups.
+    #[serde(default)]
+    pub suspended_tokens: Vec<String>,
 }
 
 /// A node of the group.
@@ -126,6 +129,9 @@ pub struct TokenInfo {
     pub role: Role,
     /// Seconds since 1970.
     pub expires: Option<u64>,
+    /// It is from a backup of the record, and is refused until `palisade manager token resume`.
+    #[serde(default)]
+    pub suspended: bool,
 }
 
 /// A token's secret. It is returned once, and is not stored.

@@ -12,11 +12,14 @@
 //! | [`listen`], [`peer`], [`http`] | accept connections; answer other managers; answer API clients |
 //! | [`session`] | carries the sessions of commands and of `fence_palisade` |
 //! | [`jobs`], [`repair`] | start and resume jobs; queue rebuilds |
+//! | [`holds`] | records which volumes the container engines of this node have |
+//! | [`restored`] | notices a store from a backup, and suspends its tokens |
 //! | [`upkeep`] | delivers pending changes, renews the certificate, records failed services, and restarts after an upgrade |
 
 mod agree;
 mod directory;
 mod group;
+mod holds;
 mod http;
 mod identity;
 mod jobs;
@@ -118,6 +121,7 @@ fn run(options: &Options) -> Result<()> {
         tokio::spawn(jobs::maintain(Arc::clone(&manager)));
         tokio::spawn(upkeep::record_failures(Arc::clone(&manager)));
         tokio::spawn(repair::maintain(Arc::clone(&manager)));
+        tokio::spawn(holds::maintain(Arc::clone(&manager)));
         palisade_os::systemd::ready(None);
         upkeep::run(&manager).await
     })

@@ -1,6 +1,6 @@
 //! The state that all tasks share. It opens, closes and replaces the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,9 @@ use palisade_record::epoch::{Seat, Standing};
 use palisade_record::job::{self, Job};
 use palisade_record::node::Node;
 use palisade_record::operation::{Operation, Outcome};
+use palisade_record::token::Token;
 use palisade_store::{Image, Store};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Notify, RwLock, watch};
 use tracing::warn;
 
 use crate::directory::Directory;
@@ -45,6 +46,8 @@ pub struct Manager {
     /// Requests and sessions hold it for reading, and a restart for writing.
     pub activity: RwLock<()>,
     pub runner: tokio::sync::Mutex<Runner>,
+    /// Wakes [`holds::maintain`](crate::holds::maintain).
+    pub unrecorded_hold: Notify,
     pub directory: PathBuf,
     started: Instant,
     state: Mutex<State>,
@@ -62,6 +65,8 @@ pub struct State {
     /// A member has said that this node was removed.
     pub is_removed: bool,
     pub inherited: Inherited,
+    /// See [`Standing::restored_tokens`].
+    pub restored_tokens: Option<BTreeSet<String>>,
 }
 
 impl Manager {
@@ -77,6 +82,7 @@ impl Manager {
             balancing: tokio::sync::Mutex::default(),
             activity: RwLock::default(),
             runner: tokio::sync::Mutex::default(),
+            unrecorded_hold: Notify::new(),
             started: Instant::now(),
             state: Mutex::default(),
             name,
@@ -146,8 +152,11 @@ impl Manager {
     pub fn standing(&self) -> Standing {
         let store = self.store().ok();
         let view = store.as_ref().map_or_default(|store| store.view());
+        // Before the record is read, which therefore has the suspensions that have ended the doubt.
+        let restored_tokens = self.state().restored_tokens.clone();
         let record = self.record.borrow();
         Standing {
+            restored_tokens,
             fingerprint: self.fingerprint().to_owned(),
             seat: store.filter(|_| view.failure.is_none()).map(|store| store.seat),
             leader: view.leader,
@@ -226,8 +235,12 @@ impl Manager {
             Store::open(&self.store_path(), self.fingerprint(), self.record.clone(), self.links.clone())
                 .await?;
         let jobs = job::unfinished(&self.record.borrow()).into_iter().map(|job| job.status.id).collect();
+        let tokens: Vec<String> = self.record.borrow().list::<Token>().map(|token| token.digest).collect();
         {
             let mut state = self.state();
+            if is_restored {
+                state.restored_tokens.get_or_insert_default().extend(tokens);
+            }
             let is_restored = is_restored || state.inherited.is_restored;
             (state.store, state.inherited) = (Some(Arc::new(store)), Inherited { jobs, is_restored });
         }
@@ -236,12 +249,13 @@ impl Manager {
         Ok(())
     }
 
-    /// Forgets that the store was restored, once the record marks all jobs that came with it.
+    /// Forgets that the store was restored, once the record marks all jobs and tokens that came with it.
     pub fn forget_restore(&self) {
         let Inherited { jobs, is_restored: true } = self.state().inherited.clone() else { return };
         let is_unmarked = |job: &Job| !job.is_restored && jobs.contains(&job.status.id);
         let unfinished = job::unfinished(&self.record.borrow());
-        if !unfinished.iter().any(is_unmarked) && restored::forget(&self.store_path()).is_ok() {
+        let is_settled = self.state().restored_tokens.is_none();
+        if is_settled && !unfinished.iter().any(is_unmarked) && restored::forget(&self.store_path()).is_ok() {
             self.state().inherited.is_restored = false;
         }
     }

@@ -21,7 +21,7 @@ use tracing::info;
 use crate::group::{survey, votes};
 use crate::link::{self, CONNECT_TIMEOUT, FRAME_BYTES_MAX, Greeting, Introduction, Request};
 use crate::manager::{Manager, random_id};
-use crate::{agree, identity, session};
+use crate::{agree, identity, restored, session};
 
 /// For a frame from a node that is neither a member nor invited.
 const STRANGER_BYTES_MAX: u32 = 4096;
@@ -126,6 +126,11 @@ impl Peer {
             why.code.with(format!("{} {why}; is a firewall blocking that port?", manager.name))
         })?;
         agree::writable(manager).await?;
+        // The copy has to include any suspensions. A member cannot wait for more: it may bring what this node lacks.
+        match token {
+            Some(_) => restored::check_tokens(manager).await?,
+            None => drop(restored::settle_tokens(manager).await?),
+        }
         self.introduced = Some((Node { address: back.get_ref().0.peer_addr().ok(), ..node }, token));
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Notices a store that was restored from a backup. Its unfinished jobs may have ended since.
+//! Notices a store that was restored from a backup. Its unfinished jobs may have ended since, and its tokens may have been
+//! deleted.
 //!
 //! A write sets a file's modification time and its change time together. A backup program restores the first, and cannot
 //! restore the second.
@@ -7,8 +8,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use palisade_api::{Code, Error};
 use palisade_os::file;
+use palisade_record::token;
 use tracing::warn;
+
+use crate::agree;
+use crate::group::survey;
+use crate::manager::Manager;
 
 /// Returns whether the store was restored. Call it before the store is opened, which changes both times.
 ///
@@ -25,7 +32,40 @@ pub fn detect(store: &Path) -> bool {
     is_touched || file::exists(&mark(store))
 }
 
-/// Call it once the record knows which jobs are from the backup.
+/// Decides about the tokens that came with a restored store. Returns false while it has to catch up with another member.
+///
+/// A member that was not restored knows which of them were deleted. If none answers, they are suspended.
+pub async fn settle_tokens(manager: &Manager) -> Result<bool, Error> {
+    let Some(mut digests) = manager.state().restored_tokens.clone() else { return Ok(true) };
+    let mut intact = Vec::new();
+    for peer in survey::all(manager).await.peers {
+        match peer.restored_tokens {
+            // They will take this node for intact afterwards, and their backups may be newer.
+            Some(theirs) => digests.extend(theirs),
+            None => intact.extend(peer.seat.map(|_| peer.seen)),
+        }
+    }
+    if intact.is_empty() {
+        agree::commit_quickly(manager, |draft| token::suspend(draft, &digests)).await?;
+    } else {
+        agree::refresh(manager).await;
+        if !intact.iter().all(|seen| manager.record.borrow().position.seen.covers(seen)) {
+            return Ok(false);
+        }
+    }
+    manager.state().restored_tokens = None;
+    manager.forget_restore();
+    Ok(true)
+}
+
+/// Fails while the record may have deleted tokens that are not suspended.
+pub async fn check_tokens(manager: &Manager) -> Result<(), Error> {
+    let behind =
+        || Code::Unavailable.with("this node was restored from a backup, and has not caught up yet; retry");
+    settle_tokens(manager).await?.then_some(()).ok_or_else(behind)
+}
+
+/// Call it once the record knows which jobs and tokens are from the backup.
 pub fn forget(store: &Path) -> io::Result<()> {
     file::remove(&mark(store)).map_err(io::Error::other)
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
+use palisade_api::holders;
 use palisade_conf::options::Canonical;
 use palisade_pacemaker::cib::Cib;
 use palisade_plan::definition::{Options, Place, Role, Volume};
@@ -23,7 +24,7 @@ use crate::service::owner::Owner;
 use crate::service::{self, in_cluster};
 use crate::snapshot::schedule;
 use crate::state::{is_in_use, volume_bytes};
-use crate::{backup, cib, holders, intent, inventory, leftover, options, tool};
+use crate::{backup, cib, intent, inventory, leftover, options, tool};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Description {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
+use palisade_api::holders;
 use palisade_api::types::Pool;
 use palisade_conf::{Config, FileSource, MetaDisk, Resource, Source};
 use palisade_os::clock::unix_millis;
@@ -25,7 +26,7 @@ use palisade_volume::storage::{self, Disk};
 
 use crate::cluster::corosync::Conf;
 use crate::message::{COMPATIBLE_VERSION, DiskRequest, Facts, PlannedDisk, for_wire};
-use crate::{cib, holders, intent, tool};
+use crate::{cib, filesystem, intent, tool};
 
 pub const NOT_INCLUDED: &str =
     "drbd.conf does not include /etc/drbd.d/*.res; add 'include \"drbd.d/*.res\";'";
@@ -56,8 +57,9 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let cib = cib::stored_cib().and_then(|text| Cib::parse(&text).ok());
     let former = disk.and_then(|wanted| wanted.former.as_deref());
-    let members =
-        resource.and_then(|resource| Layout::of(resource).ok()).into_iter().flat_map(|layout| layout.members);
+    let layout = resource.and_then(|resource| Layout::of(resource).ok());
+    let device = layout.as_ref().map(|layout| PathBuf::from(format!("/dev/drbd{}", layout.minor)));
+    let members = layout.into_iter().flat_map(|layout| layout.members);
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
     let has_tiebreaker = LazyCell::new(tool::tiebreaker_shares_configuration);
     Facts {
@@ -90,6 +92,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         networks: networks(),
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
+        dead_mount: device.and_then(|device| filesystem::dead_mount(&device)),
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),

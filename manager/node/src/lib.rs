@@ -25,7 +25,6 @@ pub mod example;
 pub mod fence;
 pub mod filesystem;
 mod generations;
-pub mod holders;
 pub mod intent;
 pub mod interrupted;
 pub mod inventory;

@@ -468,6 +468,9 @@ pub struct Facts {
     /// The volume's backing disk on this node does not exist.
     #[serde(default)]
     pub is_disk_missing: bool,
+    /// Where the volume has a file system that has shut down after an error.
+    #[serde(default)]
+    pub dead_mount: Option<PathBuf>,
     /// The size of [`DiskRequest::former`], if it still has metadata and no resource uses it.
     #[serde(default)]
     pub former_disk_bytes: Option<u64>,

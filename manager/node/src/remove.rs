@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
+use palisade_api::holders;
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
 use palisade_control::{EngineRecord, socket_path};
 use palisade_export::{Orphan, users_of_dead};
@@ -19,7 +20,7 @@ use palisade_volume::storage::Disk;
 
 use crate::message::{Change, IntentRecord};
 use crate::snapshot::{attach, schedule};
-use crate::{degraded, holders, intent, inventory, merge, restore, tasks, tool};
+use crate::{degraded, intent, inventory, merge, restore, tasks, tool};
 
 /// Fails if the volume cannot be removed with its data, or if another resource needs it. Returns the path of a disk that
 /// the configuration names and that would not be removed.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
+use palisade_api::holders;
 use palisade_metadata::{note, vote_file};
 use palisade_os::file;
 use palisade_volume::config::{self, edit, layout};
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::snapshot::schedule;
 use crate::state::is_in_use;
-use crate::{backup, degraded, holders, intent, inventory, remove, tasks, tool};
+use crate::{backup, degraded, intent, inventory, remove, tasks, tool};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Rename {

@@ -296,6 +296,9 @@ pub enum Refusal {
     /// Its time is over.
     #[error("the token has expired; create a new one")]
     ExpiredToken,
+    /// It came with a backup of the record.
+    #[error("the token is suspended, because the managers were restored from backups; see 'palisade status'")]
+    SuspendedToken,
     /// The token admits a node of another name.
     #[error("the token is for {expected}, but this node is {actual} (uname -n)")]
     WrongNode {

@@ -1,6 +1,7 @@
 //! Tokens for joining and for the API. The record has only their digests.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use palisade_conf::hostnames_equal;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,9 @@ pub struct Token {
     pub role: Role,
     /// Seconds since 1970.
     pub expires: Option<u64>,
+    /// It is from a backup, and may have been deleted since. It is refused until the administrator resumes it.
+    #[serde(default)]
+    pub is_suspended: bool,
 }
 
 impl Kind for Token {
@@ -67,11 +71,33 @@ pub fn delete(draft: &mut Draft<'_>, name: &str) -> bool {
     !tokens.is_empty()
 }
 
+/// Suspends the tokens with these digests. Join tokens are deleted instead, because they are quickly replaced.
+pub fn suspend(draft: &mut Draft<'_>, digests: &BTreeSet<String>) {
+    for token in draft.record.list::<Token>().filter(|token| digests.contains(&token.digest)) {
+        match token.role {
+            Role::Join => draft.delete::<Token>(&token.digest),
+            _ => draft.put(&Token { is_suspended: true, ..token }),
+        }
+    }
+}
+
+/// Makes the API token with a name valid again. Returns whether it was suspended, or `None` if there is none.
+pub fn resume(draft: &mut Draft<'_>, name: &str) -> Option<bool> {
+    let token = draft.record.list::<Token>().find(|token| token.name == name && token.role != Role::Join)?;
+    let was_suspended = token.is_suspended;
+    if was_suspended {
+        draft.put(&Token { is_suspended: false, ..token });
+    }
+    Some(was_suspended)
+}
+
 /// Returns the token, if it is valid.
 pub fn check(record: &Record, credential: &Credential) -> Result<Token, Refusal> {
     let token: Token = record.get(&credential.digest).ok_or(Refusal::UnknownToken)?;
     if token.expires.is_some_and(|end| end <= credential.now) {
         Err(Refusal::ExpiredToken)
+    } else if token.is_suspended {
+        Err(Refusal::SuspendedToken)
     } else {
         Ok(token)
     }

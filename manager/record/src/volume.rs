@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use palisade_conf::hostnames_equal;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -44,6 +45,9 @@ pub struct Volume {
     /// Two epochs had different tags, and nobody has set them since.
     #[serde(default)]
     pub tags_conflict: bool,
+    /// The nodes on which a container engine has registered it and has not removed it, including former nodes.
+    #[serde(default)]
+    pub held_by: BTreeSet<String>,
 }
 
 /// The disk of a former replica.
@@ -84,6 +88,9 @@ impl Volume {
         self.tags_conflict |= contested.contains("tags");
         if contested.contains("old-disks") {
             self.old_disks.extend(other.old_disks.iter().cloned());
+        }
+        if contested.contains("held-by") {
+            self.held_by.extend(other.held_by.iter().cloned());
         }
         Self { clients: &self.clients & &self.nodes, ..self }
     }
@@ -160,6 +167,25 @@ pub fn set_tags(
     (volume.tags, volume.tags_conflict) = (new.clone(), false);
     draft.put(&volume);
     Ok(Some(volume))
+}
+
+/// Notes that a container engine on one of its nodes holds the volume with a name.
+pub fn hold(draft: &mut Draft<'_>, name: &str, node: &str) {
+    for mut volume in named(draft.record, name) {
+        if volume.nodes.iter().any(|own| hostnames_equal(own, node)) && volume.held_by.insert(node.to_owned())
+        {
+            draft.put(&volume);
+        }
+    }
+}
+
+/// Notes that the container engines of a node no longer hold a volume with this name.
+pub fn release(draft: &mut Draft<'_>, name: &str, node: &str) {
+    for mut volume in named(draft.record, name) {
+        if volume.held_by.remove(node) {
+            draft.put(&volume);
+        }
+    }
 }
 
 /// Applies an update. One for a volume without an entry changes nothing.

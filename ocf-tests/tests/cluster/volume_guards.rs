@@ -577,6 +577,30 @@ fn containers(site: &PoolServers) {
     site.run("alice", "podman volume rm guarded && test -e /var/lib/volumes/guarded");
 }
 
+#[test]
+fn a_registration_outlasts_a_restore_and_a_move_of_its_node() {
+    let site = PoolServers::new();
+    for node in ["alice", "bob"] {
+        site.run(node, PODMAN);
+    }
+    for name in ["restored", "moved"] {
+        site.run(
+            "alice",
+            &format!("podman volume create --driver palisade -o size=8M -o on=alice,bob {name}"),
+        );
+        site.run("bob", &format!("podman volume create --driver palisade {name}"));
+    }
+    site.run("bob", "rm /var/lib/palisade/container-volumes/restored");
+    site.volume("move moved bob dave");
+    let before = [site.files("restored"), site.files("moved")];
+    site.run("alice", "podman volume prune -f");
+    assert_eq!([site.files("restored"), site.files("moved")], before);
+
+    site.run("bob", "podman volume rm restored");
+    site.volume("delete moved --yes");
+    assert!(site.files("restored").is_empty() && site.files("moved").is_empty());
+}
+
 fn certificates(site: &PoolServers) {
     let init = "tls init --ssh";
     site.run("bob", "mkdir -p /etc/tlshd.d");

@@ -129,6 +129,9 @@ fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_sys
         shows(&lab, "bob", "palisade status", report);
         shows(&lab, "alice", "palisade explain web", report);
         shows(&lab, "alice", "palisade doctor --no-ssh", report);
+        if report == "has shut down" {
+            assert!(succeeds(&lab, "bob", "palisade snapshots create web dead 2>&1").contains(report));
+        }
         succeeds(&lab, "alice", &repair);
     }
     healthy(&lab, "bob");

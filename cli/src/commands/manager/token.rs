@@ -40,6 +40,11 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Accept a token again that was suspended because the managers were restored from backups
+    Resume {
+        /// Name of the token
+        name: String,
+    },
     /// Delete a token
     Delete {
         /// Name of the token, or of the node that it invites
@@ -65,7 +70,14 @@ pub fn run(args: &Args) -> Result<()> {
             print(&json(&manager::send(&call::tokens())?)?);
         }
         Command::List { json: false } => {
-            print(&table(["NAME", "ROLE", "EXPIRES"], manager::send(&call::tokens())?.into_iter().map(row)));
+            print(&table(
+                ["NAME", "ROLE", "EXPIRES", "STATE"],
+                manager::send(&call::tokens())?.into_iter().map(row),
+            ));
+        }
+        Command::Resume { name } => {
+            let was_suspended = manager::send(&call::resume_token(name))?;
+            outln!("{name}: {}", if was_suspended { "resumed" } else { "not suspended" });
         }
         Command::Delete { name } => match manager::send(&call::delete_token(name)) {
             Ok(()) => outln!("{name}: deleted"),
@@ -81,11 +93,21 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-fn row(token: TokenInfo) -> [String; 3] {
+fn row(token: TokenInfo) -> [String; 4] {
     let role = match token.role {
         Role::ReadOnly => "read-only",
         Role::Admin => "admin",
         Role::Join => "join",
     };
-    [token.name, role.to_owned(), token.expires.map_or_else(|| "never".to_owned(), local_time)]
+    let state = match token.expires {
+        Some(end) if end <= palisade_os::clock::unix_seconds() => "expired",
+        _ if token.suspended => "suspended",
+        _ => "valid",
+    };
+    [
+        token.name,
+        role.to_owned(),
+        token.expires.map_or_else(|| "never".to_owned(), local_time),
+        state.to_owned(),
+    ]
 }

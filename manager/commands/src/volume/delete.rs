@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail, ensure};
-use palisade_api::call;
+use palisade_api::{call, holders};
 use palisade_conf::hostnames_equal;
 use palisade_node::action::{Action, Pending};
 use palisade_node::intent::{self, interrupted_layout};
 use palisade_node::message::{Change, Facts, Task};
 use palisade_node::overview::Overview;
 use palisade_node::transport::CONNECT_TIMEOUT;
-use palisade_node::{holders, manager, pending as stored};
+use palisade_node::{manager, pending as stored};
 use palisade_record::operation::Outcome;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::Nodes;
@@ -163,10 +163,11 @@ pub fn run(args: &Args) -> Result<()> {
             is_local(node) && holders::is_removing(name),
             "no container engine of this node is removing '{name}'; nothing was removed"
         );
-        if let Some(reason) = reason_to_keep(&nodes, name, &facts) {
+        if let Some(reason) = reason_to_keep(&nodes, name, layout.as_ref(), &facts)? {
             notice(&format!("{name}: not deleted: {reason}"));
             // Under the locks, so that of two nodes that remove it at once the second deletes it.
-            return holders::release(name);
+            holders::release(name)?;
+            return manager::send(&call::release(name));
         }
     }
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
@@ -238,12 +239,22 @@ pub fn run(args: &Args) -> Result<()> {
 }
 
 /// Why a container engine of this node must not delete a volume.
-fn reason_to_keep(nodes: &Nodes, name: &str, facts: &[(String, Facts)]) -> Option<String> {
-    if let Some((node, _)) = facts.iter().find(|(node, facts)| facts.is_held && !is_local(node)) {
-        return Some(format!("a container engine on {node} still references it"));
+fn reason_to_keep(
+    nodes: &Nodes,
+    name: &str,
+    layout: Option<&Layout>,
+    facts: &[(String, Facts)],
+) -> Result<Option<String>> {
+    let mut holding = layout.map(catalog::find).transpose()?.unwrap_or_default().held_by;
+    // The record may not have the latest holds yet.
+    holding.extend(facts.iter().filter(|(_, facts)| facts.is_held).map(|(node, _)| node.clone()));
+    if let Some(node) = holding.iter().find(|node| !is_local(node)) {
+        return Ok(Some(format!(
+            "a container engine on {node} has not removed it; to delete it anyway, run 'palisade volume delete {name}'"
+        )));
     }
-    let (node, _) = nodes.files(name).into_iter().find(|(_, text)| !is_for_containers(text))?;
-    Some(format!("its file on {node} does not allow that"))
+    let protected = nodes.files(name).into_iter().find(|(_, text)| !is_for_containers(text));
+    Ok(protected.map(|(node, _)| format!("its file on {node} does not allow that")))
 }
 
 /// Fails if `--on` names only some nodes of a volume that is intact. The command would then delete more than was named, or

@@ -39,12 +39,19 @@ pub fn hold<T>(
     (result, resumed.map(drop))
 }
 
-fn stop_writes(View { nodes, layout, .. }: &View, label: &str) -> Result<Moment> {
+fn stop_writes(View { nodes, layout, facts, .. }: &View, label: &str) -> Result<Moment> {
     let name = &layout.name;
     // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
     let active = states(nodes, name)?;
     if let Some((node, _)) = active.iter().find(|(_, state)| is_stuck(state)) {
         bail!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'");
+    }
+    // The blocks are still worth having, above all before a repair.
+    for (node, at) in facts.iter().filter_map(|(node, facts)| Some((node, facts.dead_mount.as_ref()?))) {
+        notice(&format!(
+            "warning: {node}: the file system at {} has shut down after an error, so its latest writes may be missing; see 'palisade explain {name}'",
+            at.display()
+        ));
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
     nodes.chosen::<()>(is_active, &Task::Freeze { name: name.clone(), label: label.to_owned() })?;

@@ -233,6 +233,7 @@ mod tests {
             networks: Vec::new(),
             common: BTreeSet::new(),
             is_disk_missing: false,
+            dead_mount: None,
             former_disk_bytes: None,
             unfinished: None,
             restore: None,

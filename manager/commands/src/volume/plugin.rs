@@ -17,11 +17,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use palisade_api::{call, job};
+use palisade_api::{call, holders, job};
 use palisade_node::intent::interrupted_layout;
 use palisade_node::message::for_wire;
 use palisade_node::tool::{self, POLL_INTERVAL};
-use palisade_node::{filesystem, holders, manager, tasks};
+use palisade_node::{filesystem, manager, tasks};
 use palisade_record::job::State;
 use palisade_ui::errln;
 use palisade_volume::config::layout::{check_name, is_for_containers};
@@ -159,12 +159,12 @@ impl Plugin {
             _ => check_name(name)?,
         }
         match call {
-            "/VolumeDriver.Create" => self.create(params).and_then(|()| holders::hold(name))?,
+            "/VolumeDriver.Create" => self.create(params).and_then(|()| hold(name))?,
             "/VolumeDriver.Remove" => remove(name)?,
             "/VolumeDriver.Get" => {
                 load_layout(name)?;
                 // Podman sends no `Create` for a volume that it finds this way.
-                holders::hold(name)?;
+                hold(name)?;
                 return Ok(json!({ "Volume": describe(name), "Err": "" }));
             }
             "/VolumeDriver.Path" => return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" })),
@@ -234,7 +234,7 @@ impl Plugin {
             }
         }
         withdraw_removal(name)?;
-        holders::hold(name)?;
+        hold(name)?;
         filesystem::mount(name, &mount_point(name).to_string_lossy())?;
         let noted = fs::create_dir_all(&user).with_context(|| format!("cannot create {}", user.display()));
         if noted.is_err() && users(name) == 0 {
@@ -259,7 +259,7 @@ fn remove(name: &str) -> Result<()> {
         Err(_) => interrupted_layout(name).is_some(),
     };
     if is_ours && holders::is_held(name) {
-        holders::set_removing(name, true)?;
+        holders::hold(name, true)?;
         return run_job(
             json!({ "action": "delete-volume", "name": name, "removed-on": palisade_os::hostname() }),
         );
@@ -268,7 +268,19 @@ fn remove(name: &str) -> Result<()> {
         "palisade volume plugin: keeping the data of '{name}'; run 'palisade volume delete {name}' to \
          delete it"
     );
-    holders::release(name)
+    holders::release(name)?;
+    // A hold that stays in the record can only keep data.
+    let _ = manager::peek(&call::release(name));
+    Ok(())
+}
+
+fn hold(name: &str) -> Result<()> {
+    if !holders::is_held(name) {
+        holders::hold(name, false)?;
+        // A manager that is down or has no majority does this later.
+        let _ = manager::peek(&call::record_holds());
+    }
+    Ok(())
 }
 
 /// An engine that has timed out believes that it still has the volume, but its job may yet run.
@@ -277,11 +289,11 @@ fn withdraw_removal(name: &str) -> Result<()> {
         return Ok(());
     }
     // First, so that a job which the list lacks finds nothing to do.
-    holders::set_removing(name, false)?;
+    holders::hold(name, false)?;
     let is_idle = manager::peek(&call::known_jobs())
         .is_ok_and(|jobs| jobs.iter().all(|job| !job.volumes.contains(name)));
     if !is_idle {
-        holders::set_removing(name, true)?;
+        holders::hold(name, true)?;
         bail!("'{name}' may still be being removed; see 'palisade job list'");
     }
     Ok(())

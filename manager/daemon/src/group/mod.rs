@@ -13,6 +13,7 @@ use palisade_record::record::Seen;
 
 use crate::link::CONNECT_TIMEOUT;
 use crate::manager::{Manager, NO_LEADER};
+use crate::restored;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_WITHOUT_LEADER: Duration = Duration::from_secs(1);
@@ -49,6 +50,10 @@ pub async fn maintain(manager: Arc<Manager>) {
     loop {
         let result = step(&manager, &mut last).await;
         let own = manager.standing();
+        if own.leader.is_some() {
+            // The next round retries.
+            let _ = restored::settle_tokens(&manager).await;
+        }
         let is_calm = own.leader.is_some() || result.is_err();
         manager.report("group", result.map_err(|why| format!("cannot rejoin the group: {why}")));
         last.settled = own.seen;

@@ -7,6 +7,7 @@ use palisade_api::Code;
 use palisade_api::types::{Group, Member, MemberRole};
 use palisade_record::epoch::Survey;
 use palisade_record::node::{Node, Settings};
+use palisade_record::token::Token;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -92,6 +93,11 @@ pub fn note(manager: &Manager, node: &Node, failure: Option<String>) {
 pub fn describe(manager: &Manager) -> Group {
     let (own, nodes, removed) = (manager.standing(), manager.nodes().nodes(), manager.is_removed());
     let settings: Vec<Settings> = manager.record.borrow().list().collect();
+    let now = palisade_os::clock::unix_seconds();
+    let is_due = |token: &Token| token.is_suspended && token.expires.is_none_or(|end| now < end);
+    let mut suspended_tokens: Vec<String> =
+        manager.record.borrow().list().filter(is_due).map(|token| token.name).collect();
+    suspended_tokens.sort();
     let of = |node: &Node| settings.iter().find(|one| one.name == node.name);
     let state = manager.state();
     let member = |node: Node| Member {
@@ -119,5 +125,6 @@ pub fn describe(manager: &Manager) -> Group {
         fingerprint: own.fingerprint,
         removed,
         members,
+        suspended_tokens,
     }
 }

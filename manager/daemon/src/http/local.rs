@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use palisade_api::Code;
 use palisade_api::types::{End, Group, Invite, NodeChange, Publication, Secret};
@@ -13,7 +13,7 @@ use palisade_record::deletion::{self, Deletion};
 use palisade_record::job::{self, Job, Status};
 use palisade_record::node::{self, Node, Settings};
 use palisade_record::operation::{self, Request};
-use palisade_record::token::Role;
+use palisade_record::token::{self, Role};
 use palisade_record::volume::{self, Update, Volume};
 use palisade_record::{Record, Refusal};
 
@@ -23,7 +23,7 @@ use crate::group::invitation::Invitation;
 use crate::group::{moves, survey, votes};
 use crate::link::CONNECT_TIMEOUT;
 use crate::manager::Manager;
-use crate::{agree, jobs};
+use crate::{agree, holds, jobs, restored};
 
 pub fn routes() -> Router<Arc<Manager>> {
     Router::new()
@@ -32,6 +32,7 @@ pub fn routes() -> Router<Arc<Manager>> {
         .route("/local/join", post(join))
         .route("/local/remove", post(remove))
         .route("/local/recover", post(recover))
+        .route("/local/resume-token", post(resume_token))
         .route("/local/begin", post(begin))
         .route("/local/end", post(end))
         .route("/local/changes", get(changes).post(publish))
@@ -41,6 +42,8 @@ pub fn routes() -> Router<Arc<Manager>> {
         .route("/local/deletions/{name}", get(deletions_named))
         .route("/local/current-deletions/{name}", get(current_deletions))
         .route("/local/revoke", post(revoke_deletion))
+        .route("/local/holds", post(record_holds))
+        .route("/local/holds/{name}", delete(release))
         .route("/local/node", post(set_node))
         .route("/local/jobs", get(unfinished_jobs).post(register_job))
         .route("/local/reconcile", post(reconcile))
@@ -118,6 +121,25 @@ async fn recover(manager: Shared, Extension(user): Extension<User>) -> Result<Js
     Ok(Json(is_new))
 }
 
+async fn resume_token(
+    manager: Shared,
+    Extension(user): Extension<User>,
+    Body(name): Body<String>,
+) -> Result<Json<bool>> {
+    // Otherwise it could be suspended right afterwards.
+    agree::writable(&manager).await?;
+    restored::check_tokens(&manager).await?;
+    let entry = manager.operation(&user.0, format!("manager token resume {name}"))?;
+    let resumed = agree::commit(&manager, |draft| {
+        let was_suspended = token::resume(draft, &name);
+        if was_suspended == Some(true) {
+            operation::begin(draft, &entry);
+        }
+        Ok(was_suspended)
+    });
+    Ok(Json(resumed.await?.ok_or_else(|| public::no_token(&name))?))
+}
+
 async fn begin(manager: Shared, Body(request): Body<Request>) -> Result<()> {
     Ok(agree::commit(&manager, |draft| operation::claim(draft, &request)).await?)
 }
@@ -170,6 +192,14 @@ async fn current_deletions(manager: Shared, name: Name) -> Json<Vec<Deletion>> {
 
 async fn revoke_deletion(manager: Shared, Body(change): Body<String>) -> Result<()> {
     Ok(agree::commit_quickly(&manager, |draft| deletion::revoke(draft, &change)).await?)
+}
+
+async fn record_holds(manager: Shared) -> Result<()> {
+    Ok(holds::record(&manager).await.inspect_err(|_| manager.unrecorded_hold.notify_one())?)
+}
+
+async fn release(manager: Shared, Name(name): Name) -> Result<()> {
+    Ok(agree::commit_quickly(&manager, |draft| volume::release(draft, &name, &manager.name)).await?)
 }
 
 async fn set_node(

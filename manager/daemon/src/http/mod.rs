@@ -23,7 +23,7 @@ use palisade_record::token::{self, Role};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::manager::Manager;
-use crate::{agree, peer};
+use crate::{agree, peer, restored};
 use extract::{Result, User, read_body};
 
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -81,7 +81,11 @@ async fn authorize(manager: &Arc<Manager>, method: &Method, headers: &HeaderMap)
     let credential = peer::credential(secret.trim());
     // Another node may just have created or deleted the token.
     agree::refresh(manager).await;
-    let token = token::check(&manager.record.borrow(), &credential)?;
+    let check = || token::check(&manager.record.borrow(), &credential);
+    // First, so that a stranger cannot make this node ask the others.
+    check()?;
+    restored::check_tokens(manager).await?;
+    let token = check()?;
     if token.role != Role::Admin && !(token.role == Role::ReadOnly && method.is_safe()) {
         return Err(Code::Forbidden.with("this request needs an admin token").into());
     }

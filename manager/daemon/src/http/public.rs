@@ -89,7 +89,12 @@ async fn history(manager: Shared) -> Json<Vec<Operation>> {
 ))]
 async fn list_tokens(manager: Shared) -> Json<Vec<TokenInfo>> {
     agree::refresh(&manager).await;
-    let info = |Token { name, role, expires, .. }| TokenInfo { name, role, expires };
+    let info = |Token { name, role, expires, is_suspended, .. }| TokenInfo {
+        name,
+        role,
+        expires,
+        suspended: is_suspended,
+    };
     let mut tokens: Vec<TokenInfo> = manager.record.borrow().list().map(info).collect();
     tokens.sort_by(|a, b| a.name.cmp(&b.name));
     Json(tokens)
@@ -129,7 +134,7 @@ pub async fn issue(
     let secret = format!("palisade-{}", palisade_os::random_hex()?);
     let credential = peer::credential(&secret);
     let expires = lifetime.map(|seconds| credential.now.saturating_add_signed(seconds));
-    let token = Token { digest: credential.digest, name, role, expires };
+    let token = Token { digest: credential.digest, name, role, expires, is_suspended: false };
     agree::commit(manager, |draft| token::create(draft, &token).map(|()| operation::begin(draft, operation)))
         .await?;
     Ok(secret)
@@ -149,8 +154,10 @@ async fn delete_token(
     let deleted = agree::commit(&manager, |draft| {
         Ok(token::delete(draft, &name).then(|| operation::begin(draft, &operation)))
     });
-    deleted
-        .await?
-        .ok_or_else(|| Code::NotFound.with(format!("token '{}' not found", name.escape_debug())))?;
+    deleted.await?.ok_or_else(|| no_token(&name))?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+pub fn no_token(name: &str) -> Error {
+    Code::NotFound.with(format!("token '{}' not found", name.escape_debug()))
 }

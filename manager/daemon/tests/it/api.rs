@@ -4,8 +4,9 @@ use std::process::Command;
 
 use palisade_api::call;
 use palisade_api::types::NewToken;
+use palisade_testing::Wait;
 
-use crate::node::{Node, group};
+use crate::node::{Node, converged, group};
 
 /// Returns the body, followed by the status.
 fn curl(node: &Node, token: &str, path: &str, more: &[&str]) -> String {
@@ -90,4 +91,61 @@ fn a_rejected_request_leaves_its_connection_open() {
         let answer = curl(alice, token, path, &["-X", "PUT", "-d", &body, "-w", format, &again]);
         assert!(answer.ends_with(&format!("{status} after 0 connects")), "{path}: {answer}");
     }
+}
+
+/// Returns a group whose first `count` stores are from before the token "deleted" was deleted, and the secrets of that
+/// token and of "kept". All nodes are off.
+fn restored(count: usize) -> (Vec<Node>, [String; 2]) {
+    let mut nodes = group(&["alice", "bob", "carol"]);
+    let secrets = ["deleted", "kept"].map(|name| nodes[0].create(name).unwrap());
+    converged(&nodes);
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter().for_each(|node| node.copy("record.redb", "backup"));
+    nodes.iter_mut().for_each(Node::start);
+    nodes[0].call(&call::delete_token("deleted")).unwrap();
+    converged(&nodes);
+    nodes.iter_mut().for_each(Node::kill);
+    nodes[..count].iter().for_each(|node| node.copy("backup", "record.redb"));
+    (nodes, secrets)
+}
+
+/// Returns the first status that is not "retry later".
+fn status(node: &Node, token: &str) -> String {
+    Wait::seconds(60).until_some("a final answer", || {
+        let answer = curl(node, token, "/v1/history", &["-o", "/dev/null"]);
+        (answer != "503" && !answer.ends_with("000")).then_some(answer)
+    })
+}
+
+#[test]
+fn a_deleted_token_does_not_return_with_the_backups_of_all_nodes() {
+    let (mut nodes, [deleted, kept]) = restored(3);
+    // This one copies the record from the others.
+    std::fs::remove_file(nodes[2].path("record.redb")).unwrap();
+    nodes[0].start();
+    assert!(curl(&nodes[0], &deleted, "/v1/history", &[]).ends_with("503"));
+    nodes.iter_mut().for_each(Node::start);
+    converged(&nodes);
+    for node in &nodes {
+        assert_eq!([status(node, &deleted), status(node, &kept)], ["401", "401"], "{}", node.name);
+        assert_eq!(node.group().suspended_tokens, ["deleted", "kept"]);
+    }
+
+    assert_eq!([0, 1].map(|at| nodes[at].call(&call::resume_token("kept")).unwrap()), [true, false]);
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().for_each(Node::start);
+    converged(&nodes);
+    for node in &nodes {
+        assert_eq!([status(node, &deleted), status(node, &kept)], ["401", "200"], "{}", node.name);
+    }
+}
+
+/// The restored leader also meets its own later vote here.
+#[test]
+fn one_intact_node_keeps_the_tokens_valid() {
+    let (mut nodes, [deleted, kept]) = restored(2);
+    nodes.iter_mut().rev().for_each(Node::start);
+    assert_eq!([status(&nodes[0], &deleted), status(&nodes[0], &kept)], ["401", "200"]);
+    assert_eq!(converged(&nodes), ["kept"]);
+    assert!(nodes.iter().all(|node| status(node, &kept) == "200"));
 }

@@ -45,6 +45,13 @@ impl Node {
         self.directory.path().join(file)
     }
 
+    /// Copies one of its files as a backup program does, with the modification time.
+    pub fn copy(&self, from: &str, to: &str) {
+        std::fs::copy(self.path(from), self.path(to)).unwrap();
+        let modified = self.path(from).metadata().unwrap().modified().unwrap();
+        File::open(self.path(to)).unwrap().set_modified(modified).unwrap();
+    }
+
     pub fn port(&self) -> u16 {
         self.reservation.local_addr().unwrap().port()
     }

@@ -1,4 +1,4 @@
-//! A manager that is stopped, broken or cut off.
+//! A manager that is stopped, broken, cut off or restored.
 
 use palisade_api::call;
 use palisade_node::manager;
@@ -38,6 +38,20 @@ pub fn problems() -> Vec<Problem> {
                 "The manager reaches no majority, so this node refuses to change the configuration",
             )]
         }
+        Ok(group) if !group.suspended_tokens.is_empty() => vec![suspended_tokens(&group.suspended_tokens)],
         Ok(_) => Vec::new(),
     }
+}
+
+fn suspended_tokens(names: &[String]) -> Problem {
+    let text = format!(
+        "The managers were restored from backups, and may lack later changes. These API tokens are refused, because they may \
+         have been deleted since: {}.",
+        names.join(", ")
+    );
+    let remedy = vec![
+        "palisade manager token resume NAME   # for each one that is still wanted".to_owned(),
+        "palisade manager token delete NAME   # for the others".to_owned(),
+    ];
+    problem(Level::Weak, "manager", "tokens are suspended", text, remedy)
 }
