@@ -96,6 +96,8 @@ fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one(
     for command in ["doctor --no-ssh | head -1", "explain web | head -1", "status | grep '^bob: /var'"] {
         shows(&lab, "bob", &format!("palisade {command}"), "/var/lib/volumes is not mounted");
     }
+    let advice = shell(&lab, "bob", "palisade doctor --no-ssh").out;
+    assert!(!advice.contains("create it") && !advice.contains("drbdadm up"), "{advice}");
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "");
     succeeds(&lab, "bob", "mount /var/lib/volumes && palisade node catch-up");
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "web.old\n");

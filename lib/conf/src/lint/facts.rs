@@ -9,6 +9,8 @@ pub enum FileFact {
     Unknown,
     /// There is none.
     Missing,
+    /// It is missing, and the file system on which it belongs is not mounted.
+    NotMounted,
     /// It is there.
     Found {
         /// Permission bits.

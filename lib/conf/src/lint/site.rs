@@ -31,7 +31,7 @@ fn handlers(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
         let (name, words) = (option.name(), shell_words(option.value()));
         for word in words.iter().filter(|word| word.starts_with('/')) {
             let is_program = words.first() == Some(word) || word.ends_with(".sh");
-            if is_program && lint.facts.file(word) == FileFact::Missing {
+            if is_program && matches!(lint.facts.file(word), FileFact::Missing | FileFact::NotMounted) {
                 let help = match name {
                     "fence-peer" => {
                         "install it, or use crm-fence-peer.9.sh, which comes with Palisade".to_owned()
@@ -104,9 +104,14 @@ fn disks(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
                     (size, size.map_or(0, |size| metadata_bytes(size, peers) + DATA_MIN))
                 }
             };
-            if facts.file(disk) == FileFact::Missing {
+            let found = facts.file(disk);
+            if matches!(found, FileFact::Missing | FileFact::NotMounted) {
                 let message = format!("{disk} does not exist on this host");
-                add(rules::DISK_MISSING, message, "create it, or correct the path");
+                let help = match found {
+                    FileFact::NotMounted => "mount its file system",
+                    _ => "create it, or correct the path",
+                };
+                add(rules::DISK_MISSING, message, help);
             } else if let Some(size) = size.filter(|size| *size < needed) {
                 let message = format!("device is too small for the metadata: {size} bytes, need {needed}");
                 add(

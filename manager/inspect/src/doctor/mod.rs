@@ -37,12 +37,16 @@ pub fn run(file: Option<&str>, asks_peers: bool) -> Vec<Finding> {
     let running = running(&mut setup.views, &mut findings);
     let mut voted = tiebreaker::resources();
     voted.retain(|voted| running.iter().all(|status| status.name != voted.name));
+    // A resource cannot start or connect without its pool, so that advice would fail.
+    let is_running = |view: &HostView| running.iter().any(|status| status.name == view.resource);
+    let views: Vec<HostView> =
+        setup.views.iter().filter(|view| is_running(view) || !pools::is_unmounted(view)).cloned().collect();
     host::look(&running, &mut findings);
     lvm::look(&setup.views, &running, &mut findings);
-    resources::look(&setup.views, &running, &voted, &mut findings);
+    resources::look(&views, &running, &voted, &mut findings);
     cluster::look(&setup, &voted, &mut findings);
     let running = [running, voted].concat();
-    peers::look(&setup.views, &running, &mut findings);
+    peers::look(&views, &running, &mut findings);
     causes::look(&setup.views, &running, &mut findings);
     tuning::look(&setup.views, &mut findings);
     if asks_peers {

@@ -78,6 +78,11 @@ pub fn unmounted(disks: &[(String, PathBuf)]) -> Vec<Problem> {
     causes.into_iter().map(|text| not_mounted("pools", text)).collect()
 }
 
+/// Whether a disk of the resource is on a file system that is not mounted.
+pub fn is_unmounted(view: &HostView) -> bool {
+    missing(&disks(std::slice::from_ref(view))).any(|(_, path)| why_unmounted(path).is_some())
+}
+
 fn why_unmounted(disk: &Path) -> Option<String> {
     pool_mounts::check_mounted(disk).err().map(|why| format!("{why:#}."))
 }

@@ -9,6 +9,7 @@ use palisade_control::{ConnectionState, ConnectionStatus, all_status};
 use palisade_drbd_tools::adm;
 use palisade_tls::{Keys, check};
 use palisade_volume::config::this_host;
+use palisade_volume::storage::pool_mounts;
 
 use super::lvm::{self, Lvm};
 
@@ -35,7 +36,12 @@ impl Facts for HostFacts {
     fn file(&self, path: &str) -> FileFact {
         match std::fs::metadata(path) {
             Ok(metadata) => FileFact::Found { mode: metadata.permissions().mode() & 0o7777 },
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => FileFact::Missing,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
+                match pool_mounts::check_mounted(path.as_ref()) {
+                    Ok(()) => FileFact::Missing,
+                    Err(_) => FileFact::NotMounted,
+                }
+            }
             Err(_) => FileFact::Unknown,
         }
     }
