@@ -13,7 +13,7 @@ use palisade_api::{Code, Error, PORT};
 use palisade_record::Record;
 use palisade_record::epoch::Standing;
 use palisade_record::node::Node;
-use palisade_record::record::Version;
+use palisade_record::record::{Seen, Version};
 use palisade_store::{Message, Transport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -41,10 +41,11 @@ pub type Stream = tokio_rustls::client::TlsStream<TcpStream>;
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
-    /// Answer: [`Greeting`].
-    Hello,
+    /// Has what the sender's record includes. Answer: [`Greeting`].
+    Hello(Seen),
     Raft(Box<Message>),
     /// Checks that the sender may join, and that it can be reached. `Join` follows on the same connection.
+    /// Answer: what the record includes.
     Introduce(Introduction),
     /// Merges the sender's record. Answer: its seat, and the image to start from.
     Join(Record),
@@ -64,12 +65,11 @@ pub struct Introduction {
 
 #[derive(Serialize, Deserialize)]
 pub enum Greeting {
+    /// Without [`Standing::nodes`] if both records are equal, so that an idle group's traffic does not grow with the square of
+    /// its size.
     Member(Standing),
     /// The sender was removed by this transaction.
-    Removed {
-        version: Version,
-        is_awaited: bool,
-    },
+    Removed { version: Version, is_awaited: bool },
 }
 
 pub struct Links {

@@ -1,6 +1,6 @@
 //! The state that all tasks share. It opens, closes and replaces the store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use palisade_record::epoch::{Seat, Standing};
 use palisade_record::job::{self, Job};
 use palisade_record::node::Node;
 use palisade_record::operation::{Operation, Outcome};
-use palisade_record::token::Token;
+use palisade_record::record::Seen;
 use palisade_store::{Image, Store};
 use tokio::sync::{Notify, RwLock, watch};
 use tracing::warn;
@@ -65,8 +65,8 @@ pub struct State {
     /// A member has said that this node was removed.
     pub is_removed: bool,
     pub inherited: Inherited,
-    /// See [`Standing::restored_tokens`].
-    pub restored_tokens: Option<BTreeSet<String>>,
+    /// See [`Standing::doubts_tokens`].
+    pub doubts_tokens: bool,
 }
 
 impl Manager {
@@ -150,20 +150,25 @@ impl Manager {
     }
 
     pub fn standing(&self) -> Standing {
+        self.standing_for(None)
+    }
+
+    /// Leaves the nodes out if a record that has seen `theirs` has the same ones.
+    pub fn standing_for(&self, theirs: Option<&Seen>) -> Standing {
         let store = self.store().ok();
         let view = store.as_ref().map_or_default(|store| store.view());
-        // Before the record is read, which therefore has the suspensions that have ended the doubt.
-        let restored_tokens = self.state().restored_tokens.clone();
         let record = self.record.borrow();
+        // While the record cannot change, so that both are of one moment.
+        let doubts_tokens = self.state().doubts_tokens;
         Standing {
-            restored_tokens,
+            doubts_tokens,
             fingerprint: self.fingerprint().to_owned(),
             seat: store.filter(|_| view.failure.is_none()).map(|store| store.seat),
             leader: view.leader,
             voters: view.voters,
             diverged: view.diverged,
             seen: record.position.seen.clone(),
-            nodes: record.list().collect(),
+            nodes: if theirs == Some(&record.position.seen) { Vec::new() } else { record.list().collect() },
         }
     }
 
@@ -231,16 +236,14 @@ impl Manager {
     }
 
     async fn open(&self, is_restored: bool) -> io::Result<()> {
+        // First, because the record is visible while the store opens.
+        self.state().doubts_tokens |= is_restored;
         let store =
             Store::open(&self.store_path(), self.fingerprint(), self.record.clone(), self.links.clone())
                 .await?;
         let jobs = job::unfinished(&self.record.borrow()).into_iter().map(|job| job.status.id).collect();
-        let tokens: Vec<String> = self.record.borrow().list::<Token>().map(|token| token.digest).collect();
         {
             let mut state = self.state();
-            if is_restored {
-                state.restored_tokens.get_or_insert_default().extend(tokens);
-            }
             let is_restored = is_restored || state.inherited.is_restored;
             (state.store, state.inherited) = (Some(Arc::new(store)), Inherited { jobs, is_restored });
         }
@@ -254,7 +257,7 @@ impl Manager {
         let Inherited { jobs, is_restored: true } = self.state().inherited.clone() else { return };
         let is_unmarked = |job: &Job| !job.is_restored && jobs.contains(&job.status.id);
         let unfinished = job::unfinished(&self.record.borrow());
-        let is_settled = self.state().restored_tokens.is_none();
+        let is_settled = !self.state().doubts_tokens;
         if is_settled && !unfinished.iter().any(is_unmarked) && restored::forget(&self.store_path()).is_ok() {
             self.state().inherited.is_restored = false;
         }

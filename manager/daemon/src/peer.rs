@@ -10,6 +10,7 @@ use palisade_record::Record;
 use palisade_record::epoch::Seat;
 use palisade_record::node::{self, Node};
 use palisade_record::operation::{self, Operation};
+use palisade_record::record::Seen;
 use palisade_record::token::{self, Credential};
 use palisade_store::Image;
 use serde_json::{Value, to_value};
@@ -77,7 +78,7 @@ impl Peer {
 
     async fn answer(&mut self, request: Request) -> Result<Value, Error> {
         Ok(match request {
-            Request::Hello => to_value(self.greeting().ok_or_else(|| self.refusal())?)?,
+            Request::Hello(seen) => to_value(self.greeting(&seen).ok_or_else(|| self.refusal())?)?,
             Request::Introduce(introduction) => to_value(self.introduce(introduction).await?)?,
             Request::Join(record) => to_value(self.admit(&record).await?)?,
             _ if !self.is_member() => return Err(self.refusal()),
@@ -95,9 +96,9 @@ impl Peer {
         })
     }
 
-    fn greeting(&self) -> Option<Greeting> {
+    fn greeting(&self, seen: &Seen) -> Option<Greeting> {
         if self.is_member() {
-            return Some(Greeting::Member(self.manager.standing()));
+            return Some(Greeting::Member(self.manager.standing_for(Some(seen))));
         }
         let record = self.manager.record.borrow();
         let node = record.get::<Node>(&self.fingerprint).filter(|node| node.is_removed)?;
@@ -107,7 +108,7 @@ impl Peer {
         })
     }
 
-    async fn introduce(&mut self, Introduction { name, port, secret }: Introduction) -> Result<(), Error> {
+    async fn introduce(&mut self, Introduction { name, port, secret }: Introduction) -> Result<Seen, Error> {
         let (manager, token) = (&self.manager, secret.as_deref().map(credential));
         // A member whose join was interrupted has used up its token.
         let checked = token
@@ -132,7 +133,7 @@ impl Peer {
             None => drop(restored::settle_tokens(manager).await?),
         }
         self.introduced = Some((Node { address: back.get_ref().0.peer_addr().ok(), ..node }, token));
-        Ok(())
+        Ok(manager.record.borrow().position.seen.clone())
     }
 
     async fn admit(&mut self, theirs: &Record) -> Result<(Seat, Image), Error> {

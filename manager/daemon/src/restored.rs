@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use palisade_api::{Code, Error};
 use palisade_os::file;
+use palisade_record::epoch::Survey;
+use palisade_record::record::Seen;
 use palisade_record::token;
 use tracing::warn;
 
@@ -36,24 +38,27 @@ pub fn detect(store: &Path) -> bool {
 ///
 /// A member that was not restored knows which of them were deleted. If none answers, they are suspended.
 pub async fn settle_tokens(manager: &Manager) -> Result<bool, Error> {
-    let Some(mut digests) = manager.state().restored_tokens.clone() else { return Ok(true) };
-    let mut intact = Vec::new();
-    for peer in survey::all(manager).await.peers {
-        match peer.restored_tokens {
-            // They will take this node for intact afterwards, and their backups may be newer.
-            Some(theirs) => digests.extend(theirs),
-            None => intact.extend(peer.seat.map(|_| peer.seen)),
-        }
+    if !manager.state().doubts_tokens {
+        return Ok(true);
     }
+    let Survey { own, peers, .. } = survey::all(manager).await;
+    if !own.doubts_tokens {
+        return Ok(true);
+    }
+    // A node that has lost its store knows nothing.
+    let intact =
+        Vec::from_iter(peers.iter().filter(|peer| !peer.doubts_tokens && peer.seen != Seen::default()));
     if intact.is_empty() {
-        agree::commit_quickly(manager, |draft| token::suspend(draft, &digests)).await?;
+        // Not all tokens: another node may have come first, and created or resumed one since.
+        let is_restored = |version| own.seen.has(version) || peers.iter().any(|peer| peer.seen.has(version));
+        agree::commit_quickly(manager, |draft| token::suspend(draft, is_restored)).await?;
     } else {
         agree::refresh(manager).await;
-        if !intact.iter().all(|seen| manager.record.borrow().position.seen.covers(seen)) {
+        if !intact.iter().all(|peer| manager.record.borrow().position.seen.covers(&peer.seen)) {
             return Ok(false);
         }
     }
-    manager.state().restored_tokens = None;
+    manager.state().doubts_tokens = false;
     manager.forget_restore();
     Ok(true)
 }

@@ -43,9 +43,9 @@ pub struct Standing {
     /// The Raft IDs of the nodes whose logs contradict its own, as after a restore from backups.
     #[serde(default)]
     pub diverged: BTreeSet<u64>,
-    /// If its store is from a backup: the digests of the tokens that came with it, until a member has confirmed them.
+    /// Its store is from a backup, and the tokens in it were neither confirmed by another member nor suspended yet.
     #[serde(default)]
-    pub restored_tokens: Option<BTreeSet<String>>,
+    pub doubts_tokens: bool,
     /// What its record includes.
     pub seen: Seen,
     /// The nodes in its record.

@@ -1,12 +1,12 @@
 //! Tokens for joining and for the API. The record has only their digests.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use palisade_conf::hostnames_equal;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::record::Version;
 use crate::{Draft, Kind, Record, Refusal};
 
 /// What a token allows.
@@ -71,9 +71,13 @@ pub fn delete(draft: &mut Draft<'_>, name: &str) -> bool {
     !tokens.is_empty()
 }
 
-/// Suspends the tokens with these digests. Join tokens are deleted instead, because they are quickly replaced.
-pub fn suspend(draft: &mut Draft<'_>, digests: &BTreeSet<String>) {
-    for token in draft.record.list::<Token>().filter(|token| digests.contains(&token.digest)) {
+/// Suspends the tokens whose last change is doubtful. Join tokens are deleted instead, because they are quickly replaced.
+pub fn suspend(draft: &mut Draft<'_>, is_doubtful: impl Fn(Version) -> bool) {
+    let record = draft.record;
+    for token in record
+        .list::<Token>()
+        .filter(|token| record.version::<Token>(&token.digest).is_some_and(&is_doubtful))
+    {
         match token.role {
             Role::Join => draft.delete::<Token>(&token.digest),
             _ => draft.put(&Token { is_suspended: true, ..token }),

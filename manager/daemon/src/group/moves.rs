@@ -6,7 +6,8 @@ use palisade_api::Error;
 use palisade_record::Record;
 use palisade_record::epoch::{Epoch, Seat, Survey};
 use palisade_record::node::Node;
-use palisade_record::record::Version;
+use palisade_record::record::{Seen, Version};
+use palisade_record::token;
 use tracing::info;
 
 use crate::link::{self, Introduction, Request, Stream};
@@ -19,13 +20,18 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(50);
 pub async fn join(manager: &Manager, mut stream: Stream, secret: Option<String>) -> Result<(), Error> {
     check_replaceable(manager)?;
     let introduction = Introduction { name: manager.name.clone(), port: manager.port, secret };
-    link::ask::<()>(&mut stream, &Request::Introduce(introduction), JOIN_TIMEOUT).await?;
+    let known: Seen = link::ask(&mut stream, &Request::Introduce(introduction), JOIN_TIMEOUT).await?;
     // The old group must not commit anything with this node's vote after the record was sent. If the rest fails, the old
     // store is opened again.
     let mut record = manager.close().await;
     if manager.is_removed() {
         // Otherwise it would lead its former group into the new one.
         record = Record::default();
+    } else if manager.state().doubts_tokens {
+        // The group cannot confirm a token that it gets from this backup.
+        record.update(Version { writer: random_id()?, counter: 1 }, |draft| {
+            token::suspend(draft, |version| !known.has(version));
+        });
     }
     let (seat, image): (Seat, _) = link::ask(&mut stream, &Request::Join(record), JOIN_TIMEOUT).await?;
     manager.replace(seat, image).await?;

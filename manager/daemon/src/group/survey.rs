@@ -36,15 +36,18 @@ pub async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal
             node.fingerprint == *leader || manager.state().silent.contains_key(&node.fingerprint)
         });
     }
-    let answers = join_all(
-        nodes.iter().map(|node| timeout(TIMEOUT, manager.links.request(&node.fingerprint, &Request::Hello))),
-    )
-    .await;
+    let hello = Request::Hello(own.seen.clone());
+    let answers =
+        join_all(nodes.iter().map(|node| timeout(TIMEOUT, manager.links.request(&node.fingerprint, &hello))))
+            .await;
     let (mut found, mut removal) = (Survey { own, peers: Vec::new(), absent: Vec::new() }, None);
     for (node, answer) in nodes.into_iter().zip(answers) {
         let why =
             match answer.unwrap_or_else(|_| Err(Code::Unavailable.with("its manager is not responding"))) {
-                Ok(Greeting::Member(peer)) => {
+                Ok(Greeting::Member(mut peer)) => {
+                    if peer.seen == found.own.seen {
+                        peer.nodes.clone_from(&found.own.nodes);
+                    }
                     manager.nodes().learn(&peer.nodes, &peer.seen);
                     let failure = match peer.epoch() {
                         None => Some("its store is not usable"),

@@ -17,7 +17,7 @@ use super::extract::{Body, Name, Result, Shared, User, check_name};
 use super::{jobs, volumes};
 use crate::group::survey;
 use crate::manager::Manager;
-use crate::{agree, peer};
+use crate::{agree, peer, restored};
 
 #[derive(OpenApi)]
 #[openapi(
@@ -131,6 +131,9 @@ pub async fn issue(
     if lifetime.is_some_and(|seconds| seconds < 1) {
         return Err(Code::Invalid.with("the lifetime must be at least one second").into());
     }
+    // Otherwise it could be suspended with those of a backup.
+    agree::writable(manager).await?;
+    restored::check_tokens(manager).await?;
     let secret = format!("palisade-{}", palisade_os::random_hex()?);
     let credential = peer::credential(&secret);
     let expires = lifetime.map(|seconds| credential.now.saturating_add_signed(seconds));

@@ -149,3 +149,21 @@ fn one_intact_node_keeps_the_tokens_valid() {
     assert_eq!(converged(&nodes), ["kept"]);
     assert!(nodes.iter().all(|node| status(node, &kept) == "200"));
 }
+
+#[test]
+fn a_deleted_token_does_not_return_with_a_newer_backup_that_is_restored_last() {
+    let (mut nodes, _) = restored(0);
+    nodes.iter_mut().for_each(Node::start);
+    let late = nodes[2].create("late").unwrap();
+    converged(&nodes);
+    nodes.iter_mut().for_each(Node::kill);
+    nodes[2].copy("record.redb", "backup");
+    nodes.iter().for_each(|node| node.copy("backup", "record.redb"));
+    nodes[..2].iter_mut().for_each(Node::start);
+    let new = nodes[0].create("new").unwrap();
+    nodes[2].start();
+    assert_eq!(converged(&nodes), ["kept", "late", "new"]);
+    for node in &nodes {
+        assert_eq!([status(node, &late), status(node, &new)], ["401", "200"], "{}", node.name);
+    }
+}
