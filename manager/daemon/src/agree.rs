@@ -11,7 +11,7 @@ use palisade_store::{Store, TransactError};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::group::{moves, survey};
-use crate::manager::{Manager, NO_LEADER};
+use crate::manager::{Manager, NO_LEADER, UNKNOWN};
 
 /// How long a reachable majority may take to elect a leader, or to commit.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -99,7 +99,7 @@ pub async fn writable(manager: &Manager) -> Result<Arc<Store>, Error> {
             if found.may_continue_alone() {
                 moves::found(manager, &found).await?;
             } else if !found.absent.is_empty() {
-                return Err(no_majority(&found));
+                return check_known(manager).and_then(|()| Err(no_majority(&found)));
             }
         }
         sleep(RETRY_INTERVAL).await;
@@ -125,6 +125,11 @@ pub async fn recover(manager: &Manager) -> Result<bool, Error> {
     };
     let _ = timeout(TIMEOUT, record.wait_for(have_followed)).await;
     Ok(true)
+}
+
+/// Fails if the other members do not know this node, which therefore learns of no change.
+pub fn check_known(manager: &Manager) -> Result<(), Error> {
+    manager.state().problems.get(UNKNOWN).map_or(Ok(()), |why| Err(Code::Unavailable.with(why)))
 }
 
 fn check_not_removed(manager: &Manager) -> Result<(), Error> {

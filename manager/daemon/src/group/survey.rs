@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::link::{Greeting, Request};
-use crate::manager::{Manager, NO_LEADER};
+use crate::manager::{Manager, NO_LEADER, UNKNOWN};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -41,6 +41,7 @@ pub async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal
         join_all(nodes.iter().map(|node| timeout(TIMEOUT, manager.links.request(&node.fingerprint, &hello))))
             .await;
     let (mut found, mut removal) = (Survey { own, peers: Vec::new(), absent: Vec::new() }, None);
+    let mut unaware = None;
     for (node, answer) in nodes.into_iter().zip(answers) {
         let why =
             match answer.unwrap_or_else(|_| Err(Code::Unavailable.with("its manager is not responding"))) {
@@ -67,14 +68,27 @@ pub async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal
                     }
                     "it has removed this node".to_owned()
                 }
-                Err(error) => error.message,
+                Err(error) => {
+                    if error.code == Code::Forbidden {
+                        unaware = Some(node.name.clone());
+                    }
+                    error.message
+                }
             };
         note(manager, &node, Some(why.clone()));
         found.absent.push((node, why));
     }
     if manager.standing().seat == found.own.seat {
+        let lacks_majority = leader.is_none() && !found.has_majority();
+        let unknown = |other| {
+            let own = &manager.name;
+            Err(format!(
+                "{other} does not know this node, as after a restore from backups; run 'palisade manager add {own}' there"
+            ))
+        };
+        manager.report(UNKNOWN, unaware.filter(|_| lacks_majority).map_or(Ok(()), unknown));
         let mut state = manager.state();
-        state.lacks_majority = leader.is_none() && !found.has_majority();
+        state.lacks_majority = lacks_majority;
         state.is_removed |= removal.is_some();
     }
     (found, removal)

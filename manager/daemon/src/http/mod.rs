@@ -84,6 +84,7 @@ async fn authorize(manager: &Arc<Manager>, method: &Method, headers: &HeaderMap)
     let check = || token::check(&manager.record.borrow(), &credential);
     // First, so that a stranger cannot make this node ask the others.
     check()?;
+    agree::check_known(manager)?;
     restored::check_tokens(manager).await?;
     let token = check()?;
     if token.role != Role::Admin && !(token.role == Role::ReadOnly && method.is_safe()) {

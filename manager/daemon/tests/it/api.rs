@@ -167,3 +167,23 @@ fn a_deleted_token_does_not_return_with_a_newer_backup_that_is_restored_last() {
         assert_eq!([status(node, &late), status(node, &new)], ["401", "200"], "{}", node.name);
     }
 }
+
+#[test]
+fn a_node_that_joined_after_the_backups_accepts_no_token_until_it_is_added_again() {
+    let (mut nodes, [_, kept]) = restored(0);
+    nodes.iter_mut().for_each(Node::start);
+    let dave = Node::new("dave");
+    dave.join(&nodes[0]);
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter().for_each(|node| node.copy("backup", "record.redb"));
+    nodes.iter().for_each(|node| std::fs::remove_file(node.path("nodes.json")).unwrap());
+    nodes.iter_mut().for_each(Node::start);
+    Wait::seconds(60).until("the advice", || dave.group().problems.concat().contains("manager add dave"));
+    assert!(curl(&dave, &kept, "/v1/history", &[]).ends_with("503"));
+
+    dave.join(&nodes[0]);
+    nodes.push(dave);
+    assert_eq!(converged(&nodes), ["kept"]);
+    Wait::seconds(60).until("the end of the advice", || nodes[3].group().problems.is_empty());
+    assert_eq!(status(&nodes[3], &kept), "401");
+}
