@@ -248,6 +248,10 @@ fn resolve_finds_a_replica_that_the_kept_file_lacks() {
     );
     succeeds(&lab, "alice", &format!("cp /root/web.res {file}"));
     plans(&lab, "alice", "palisade manager resolve web --keep alice", "charlie: would no longer be a node");
+    succeeds(&lab, "charlie", "palisade drbdadm primary web");
+    fails(&lab, "alice", "palisade manager resolve web --keep alice", &["is in use on charlie"]);
+    succeeds(&lab, "bob", "palisade manager resolve web --keep charlie");
+    assert_eq!(healthy(&lab, "alice")["volumes"][0]["copies"], 3);
 }
 
 #[test]

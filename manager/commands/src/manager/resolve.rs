@@ -8,6 +8,7 @@ use palisade_node::action::{self, Action, Pending, Topic, Update};
 use palisade_node::message::Task;
 use palisade_node::overview::Overview;
 use palisade_node::snapshot::schedule::Schedule;
+use palisade_node::state::is_in_use;
 use palisade_node::transport::CONNECT_TIMEOUT;
 use palisade_node::{pending as stored, snapshot};
 use palisade_os::human;
@@ -58,7 +59,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     })?;
     let (layout, keeper) = (edit::read(name, text)?, nodes.get(keep)?);
     ensure!(layout.is_replica(keep), "{keep} has no replica of '{name}'; keep a node that has one");
-    check_has_holder(&nodes, &layout, keep)?;
+    check_has_users_and_data(&nodes, &layout, keep)?;
     let parties = Parties::of_volume(&layout);
     let mut topics: BTreeSet<Topic> =
         changes.iter().filter(|one| one.rival.is_some()).filter_map(|one| one.action.topic()).collect();
@@ -180,8 +181,8 @@ fn describe(
     lines
 }
 
-/// A file from before a replica was added would leave the volume without its data, if only that replica is current.
-fn check_has_holder(nodes: &Nodes, layout: &Layout, keep: &str) -> Result<()> {
+/// A file from before a node was added would cut that node off while it writes, or while it has the only current copy.
+fn check_has_users_and_data(nodes: &Nodes, layout: &Layout, keep: &str) -> Result<()> {
     let name = &layout.name;
     let is_member = |id: &i32| layout.members.iter().any(|member| i64::from(member.id) == i64::from(*id));
     let states: Vec<(String, Option<ResourceStatus>)> =
@@ -192,6 +193,14 @@ fn check_has_holder(nodes: &Nodes, layout: &Layout, keep: &str) -> Result<()> {
         rosters.all(|roster| roster.holders.is_empty() || roster.holders.iter().any(is_member)),
         "'{name}' on {keep} does not include the nodes that have its current data; keep another node"
     );
+    let is_dropped_user = |(node, state): &&(String, Option<ResourceStatus>)| {
+        layout.member(node).is_none() && state.as_ref().is_some_and(is_in_use)
+    };
+    if let Some((node, _)) = states.iter().find(is_dropped_user) {
+        bail!(
+            "'{name}' is in use on {node}, which its file on {keep} does not include; keep {node}, or stop using it there first"
+        );
+    }
     Ok(())
 }
 
