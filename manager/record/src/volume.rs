@@ -48,6 +48,9 @@ pub struct Volume {
     /// The nodes on which a container engine has registered it and has not removed it, including former nodes.
     #[serde(default)]
     pub held_by: BTreeSet<String>,
+    /// No container engine may delete it, because the file of a former node forbade that, or may have.
+    #[serde(default)]
+    pub protected: bool,
 }
 
 /// The disk of a former replica.
@@ -131,6 +134,8 @@ pub enum Edit {
     Policy(Option<Policy>),
     /// It has these old disks.
     OldDisks(BTreeSet<OldDisk>),
+    /// No container engine may delete it any more.
+    Protect,
     /// It gets this name.
     Rename(String),
     /// It no longer exists.
@@ -224,6 +229,7 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
             Volume { policy, policy_conflict: false, rebuilding: false, ..old }
         }
         (Edit::OldDisks(old_disks), Some(old)) => Volume { old_disks, ..old },
+        (Edit::Protect, Some(old)) => Volume { protected: true, ..old },
         (Edit::Rename(name), Some(old)) => Volume { name, ..old },
     };
     draft.put(&new);

@@ -279,7 +279,8 @@ fn an_interrupted_move_takes_its_service_off_the_node_that_leaves() {
     power_on(&lab, "alice");
     succeeds(&lab, "dave", "touch /root/resync && palisade drbdadm adjust disk");
     succeeds(&lab, "charlie", &format!("palisade job wait {job}"));
-    succeeds(&lab, "bob", "test ! -e /etc/drbd.d/disk.res");
+    succeeds(&lab, "bob", "test ! -e /etc/drbd.d/disk.res && test ! -e /var/lib/volumes/disk");
+    shows(&lab, "charlie", &format!("palisade job show {job}"), "moved from bob to alice");
     healthy(&lab, "alice");
     succeeds(&lab, "alice", &io("read"));
 }

@@ -117,9 +117,17 @@ fn a_node_that_was_down_catches_up() {
 
     assert!(volume(&lab, "set web tls=yes").contains("bob: gets this change when it is reachable again"));
     volume(&lab, "set web ko-count=5");
-    refused(&lab, "remove-replica web charlie", &["no majority while bob is not connected"]);
-    refused(&lab, "move moved alice dave", &["would lose quorum without alice, because bob"]);
-    refused(&lab, "move moved charlie dave", &["would lose quorum without charlie, because bob"]);
+    refused(&lab, "remove-replica web charlie", &["no majority without a connection to bob"]);
+    refused(
+        &lab,
+        "move moved alice dave",
+        &["would lose quorum without alice, because it has no connection to bob"],
+    );
+    refused(
+        &lab,
+        "move moved charlie dave",
+        &["would lose quorum without charlie, because it has no connection to bob"],
+    );
     volume(&lab, "grow big 32M");
     succeeds(&lab, "alice", "echo end | dd of=/dev/drbd101 bs=1M seek=31 conv=fsync status=none");
     volume(&lab, "delete gone --yes");
@@ -190,7 +198,11 @@ fn a_node_fails_in_the_middle_of_a_move() {
     }
     succeeds(&lab, "dave", "palisade drbdadm peer-device-options --resync-rate=100M web");
 
-    refused(&lab, "move web alice dave", &["would lose quorum without alice, because bob"]);
+    refused(
+        &lab,
+        "move web alice dave",
+        &["would lose quorum without alice, because it has no connection to bob"],
+    );
     volume(&lab, "remove-replica web bob");
     volume(&lab, "move web alice dave --force");
     shows(&lab, "dave", "head -c 4 /dev/drbd100", "kept");

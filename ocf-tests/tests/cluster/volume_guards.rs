@@ -578,7 +578,7 @@ fn containers(site: &PoolServers) {
 }
 
 #[test]
-fn a_registration_outlasts_a_restore_and_a_move_of_its_node() {
+fn a_registration_or_protection_outlasts_a_restore_and_a_move_of_its_node() {
     let site = PoolServers::new();
     for node in ["alice", "bob"] {
         site.run(node, PODMAN);
@@ -591,10 +591,13 @@ fn a_registration_outlasts_a_restore_and_a_move_of_its_node() {
         site.run("bob", &format!("podman volume create --driver palisade {name}"));
     }
     site.run("bob", "rm /var/lib/palisade/container-volumes/restored");
-    site.volume("move moved bob dave");
-    let before = [site.files("restored"), site.files("moved")];
+    assert!(site.volume("move moved bob dave").contains("podman volume reload"));
+    site.run("alice", "podman volume create --driver palisade -o size=8M -o on=alice,bob guarded");
+    site.run("bob", "sed -i '/Created by a container/d' /etc/drbd.d/guarded.res");
+    site.volume("move guarded bob dave");
+    let before = ["restored", "moved", "guarded"].map(|name| site.files(name));
     site.run("alice", "podman volume prune -f");
-    assert_eq!([site.files("restored"), site.files("moved")], before);
+    assert_eq!(["restored", "moved", "guarded"].map(|name| site.files(name)), before);
 
     site.run("bob", "podman volume rm restored");
     site.volume("delete moved --yes");

@@ -22,12 +22,11 @@ use palisade_remote::nodes::{self, Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::Control;
+use palisade_remote::service::relocation;
 use palisade_remote::service::sessions::check_restart;
 use palisade_ui::progress::{Progress, Work, resyncs};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln};
-
-use crate::service::move_service;
 
 /// How long a node may take to stop what is not a service, or to start its volumes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -124,7 +123,7 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     for service in running.iter().filter(|service| service.runs_on(&before) == Some(name)) {
         // Earlier crashes would keep it off its heir.
         service.clear_failures(pacemaker, &before)?;
-        move_service::migrate_if_possible(pacemaker, service, &before, nodes.get(name)?)?;
+        relocation::migrate_if_possible(pacemaker, service, &before, nodes.get(name)?)?;
     }
     set_standby(pacemaker, name, "on")?;
     for service in running {

@@ -15,6 +15,7 @@ use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{Absent, Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
+use palisade_remote::service::relocation;
 use palisade_remote::view::View;
 use palisade_remote::{discover, dry_run};
 use palisade_ui::{Errors, notice};
@@ -22,7 +23,6 @@ use palisade_volume::config::is_local;
 use palisade_volume::config::network::Network;
 
 use crate::cluster;
-use crate::service::move_service;
 use crate::volume::members::Plan;
 
 /// What a node that joins may need to be told.
@@ -181,7 +181,7 @@ impl Site {
         for service in Service::all(&pacemaker.cib()?) {
             let status = pacemaker.quorate_status()?;
             if service.runs_on(&status) == Some(host) {
-                move_service::relocate(pacemaker, &service, &status, self.nodes.get(host)?, None, false)?;
+                relocation::relocate(pacemaker, &service, &status, self.nodes.get(host)?, None, false)?;
             } else {
                 // An interrupted command may have left it, and it would pull the service back after a failover.
                 pacemaker.remove(&[&service.move_constraint()])?;

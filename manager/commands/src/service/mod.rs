@@ -4,7 +4,6 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`settings`] | allowed clients, TLS and CHAP; the agent [`access`] applies them |
-//! | [`migration`] | moves a guest while it runs |
 //!
 //! The other files each have one subcommand, except that `start`, `stop` and `restart` share one.
 
@@ -15,7 +14,6 @@ pub mod delete;
 pub mod drill;
 pub mod list;
 pub mod logs;
-mod migration;
 pub mod move_service;
 pub mod set;
 pub(crate) mod settings;

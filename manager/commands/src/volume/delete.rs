@@ -164,7 +164,9 @@ pub fn run(args: &Args) -> Result<()> {
             "no container engine of this node is removing '{name}'; nothing was removed"
         );
         if let Some(reason) = reason_to_keep(&nodes, name, layout.as_ref(), &facts)? {
-            notice(&format!("{name}: not deleted: {reason}"));
+            notice(&format!(
+                "{name}: not deleted: {reason}; 'palisade volume delete {name}' deletes it anyway"
+            ));
             // Under the locks, so that of two nodes that remove it at once the second deletes it.
             holders::release(name)?;
             return manager::send(&call::release(name));
@@ -245,16 +247,19 @@ fn reason_to_keep(
     layout: Option<&Layout>,
     facts: &[(String, Facts)],
 ) -> Result<Option<String>> {
-    let mut holding = layout.map(catalog::find).transpose()?.unwrap_or_default().held_by;
+    let entry = layout.map(catalog::find).transpose()?.unwrap_or_default();
     // The record may not have the latest holds yet.
-    holding.extend(facts.iter().filter(|(_, facts)| facts.is_held).map(|(node, _)| node.clone()));
-    if let Some(node) = holding.iter().find(|node| !is_local(node)) {
-        return Ok(Some(format!(
-            "a container engine on {node} has not removed it; to delete it anyway, run 'palisade volume delete {name}'"
-        )));
-    }
-    let protected = nodes.files(name).into_iter().find(|(_, text)| !is_for_containers(text));
-    Ok(protected.map(|(node, _)| format!("its file on {node} does not allow that")))
+    let held = facts.iter().filter(|(_, facts)| facts.is_held).map(|(node, _)| node);
+    let files = nodes.files(name);
+    Ok(match held.chain(&entry.held_by).find(|node| !is_local(node)) {
+        Some(node) if nodes.has(node) => Some(format!("a container engine on {node} still references it")),
+        Some(node) => Some(format!("it was registered on {node} when that node left it")),
+        None if entry.protected => Some("a former node may have protected it".to_owned()),
+        None => files
+            .iter()
+            .find(|(_, text)| !is_for_containers(text))
+            .map(|(node, _)| format!("its file on {node} does not allow that")),
+    })
 }
 
 /// Fails if `--on` names only some nodes of a volume that is intact. The command would then delete more than was named, or

@@ -304,6 +304,8 @@ fn run_job(request: Value) -> Result<()> {
     manager::start()?;
     let ended = job::run(&action)?;
     ensure!(ended.state == State::Done, job::failure(&ended));
+    // An engine shows nothing about a success, such as why the data was kept.
+    ended.output.last().iter().for_each(|line| errln!("palisade volume plugin: {line}"));
     Ok(())
 }
 

@@ -3,7 +3,9 @@
 pub mod failed_starts;
 pub mod hold;
 pub mod logs;
+mod migration;
 pub mod placement;
+pub mod relocation;
 pub mod sessions;
 
 use anyhow::{Result, bail};

@@ -12,12 +12,12 @@ use palisade_node::service::settings::Settings;
 use palisade_remote::nodes::Node;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::Control;
+use palisade_remote::service::relocation::{choose_target, restart_on};
 use palisade_remote::service::sessions::{check_restart, corosync_ms, lock};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::network::Network;
 use serde::Serialize;
 
-use super::move_service::{choose_target, restart_on};
 use crate::cluster;
 use client::Client;
 

@@ -7,10 +7,12 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`plan`] | the checks, and what the new node gets; changes nothing |
+//! | [`containers`] | keeps a container engine from deleting a volume that the old node has protected |
 //! | [`progress`] | waits for the resyncs |
 //! | [`snapshots`] | copies the snapshots before the new node joins |
 //! | [`votes`] | whether the volume has quorum after a node has joined, and keeps it when a running node leaves |
 
+mod containers;
 mod plan;
 mod progress;
 mod snapshots;
@@ -26,6 +28,7 @@ use palisade_remote::dry_run;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::state;
 use palisade_remote::service::placement::ServiceNodes;
+use palisade_remote::service::relocation;
 use palisade_remote::view::{View, is_cut_off};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::edit::{self, Edit};
@@ -56,6 +59,7 @@ pub fn start(plan: &Plan) -> Result<()> {
         if join.has_disk { &mut parties.core } else { &mut parties.others }.insert(join.host.clone());
     }
     view.nodes.claim(Some(name), &parties)?;
+    containers::keep_protection(plan)?;
     let Some(join) = &plan.join else { return Ok(()) };
     let new = view.nodes.get(&join.host)?;
     let prepared;
@@ -162,7 +166,16 @@ fn finish(plan: &Plan) -> Result<()> {
     plan.view.claim()?;
     let new = plan.join.as_ref().map(|join| plan.view.nodes.get(&join.host)).transpose()?;
     new.iter().try_for_each(|new| new.request::<()>(&Task::Commit { name: name.clone() }))?;
-    let view = plan.view.again()?;
+    let mut view = plan.view.again()?;
+    if let Some(host) = plan
+        .leaver
+        .as_deref()
+        .filter(|host| view.is_service() && view.state(host).is_some_and(|state| state.role == Role::Primary))
+    {
+        // If it had to leave because of new constraints, Pacemaker could restart the other replicas as well.
+        relocation::leave(view.nodes.get(host)?, &name)?;
+        view = view.again()?;
+    }
     // Before the old node leaves, which may be the only other one that has it.
     if let Some(join) = plan.join.as_ref().filter(|join| join.has_disk) {
         schedule::extend_to(&view, &join.host)?;

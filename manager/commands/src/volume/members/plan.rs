@@ -268,7 +268,7 @@ fn check_majority(view: &View, source: &str, hosts: &BTreeSet<String>) -> Result
     let missing: Vec<&String> = hosts.iter().filter(is_missing).collect();
     if missing.len() * 2 >= hosts.len() && !missing.is_empty() {
         bail!(
-            "'{name}' would have no majority while {} is not connected; bring it back or replace it first",
+            "'{name}' would have no majority without a connection to {}; first bring back or replace what is missing",
             listed(missing)
         );
     }

@@ -114,7 +114,7 @@ fn refusal(view: &View, leaver: &str) -> Error {
         return anyhow!("{why}; see 'palisade explain {}', then repeat the command", view.name());
     }
     anyhow!(
-        "{why}, because {} is not connected; bring it back, replace it or remove it first",
+        "{why}, because it has no connection to {}; first bring back, replace or remove what is missing",
         listed(missing)
     )
 }

@@ -10,12 +10,13 @@ use palisade_node::service::in_cluster::Service;
 use palisade_node::service::migration::TRANSPORT;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
-use palisade_remote::nodes::Node;
-use palisade_remote::pacemaker::Pacemaker;
-use palisade_remote::service::Control;
-use palisade_remote::service::hold::{self, Hold};
 use palisade_ui::notice;
 use palisade_volume::config::edit;
+
+use crate::nodes::Node;
+use crate::pacemaker::Pacemaker;
+use crate::service::Control;
+use crate::service::hold::{self, Hold};
 
 /// Longer than a promotion and a migration can take: Pacemaker restarts a guest whose migration is no longer allowed.
 const HOLD_LIFETIME: Duration = Duration::from_secs(900);
