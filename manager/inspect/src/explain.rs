@@ -246,7 +246,7 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let states: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
     let entries = catalog::known();
     let found = [
-        pools::missing_disks(&pools::disks(views)),
+        pools::lost_disks(&pools::disks(views)),
         devices::problems(&states),
         exports::problems(views),
         host::services::problems(),
@@ -284,6 +284,6 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
         one.problems.splice(..0, pools::problems(&own, &[]));
         one.problems.extend(causes.iter().filter(|cause| cause.is_about(&one.name)).cloned());
         pacemaker.explain(&one.name, &mut one.problems);
-        one.problems.sort_by_key(|problem| problem.short != pools::NOT_MOUNTED);
+        one.problems.sort_by_key(|problem| ![pools::NOT_MOUNTED, pools::FAILED].contains(&&*problem.short));
     }
 }

@@ -138,6 +138,23 @@ fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_sys
     }
     healthy(&lab, "bob");
 
+    // An engine without I/O does not notice the failure of its pool.
+    succeeds(&lab, "alice", "umount /mnt");
+    shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
+    succeeds(&lab, "bob", "xfs_io -xc shutdown /var/lib/volumes");
+    shows(&lab, "alice", "palisade status | grep '1 of 2'", "degraded");
+    for command in ["status", "explain web | head -1", "doctor --no-ssh | head -1", "volume pools 2>&1"] {
+        shows(&lab, "bob", &format!("palisade {command}"), "has shut down");
+    }
+    let remount = "umount /var/lib/volumes && mount /dev/vdb /var/lib/volumes";
+    succeeds(
+        &lab,
+        "bob",
+        &format!("palisade drbdadm detach --force web && {remount} && palisade drbdadm attach web"),
+    );
+    healthy(&lab, "alice");
+    succeeds(&lab, "alice", "mount /dev/drbd100 /mnt");
+
     // The moment for which a command suspends I/O is no problem.
     let tasks = r#"echo '{"Lock":{"who":"test","volumes":["web"]}}'; echo '{"Suspend":{"name":"web"}}'"#;
     let until_asked = "until pgrep -f '^palisade status'; do sleep 0.05; done >/dev/null; sleep 0.7";

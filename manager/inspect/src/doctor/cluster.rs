@@ -5,12 +5,15 @@ use std::process::{Command, Stdio};
 
 use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
+use palisade_node::cib;
 use palisade_node::cluster::corosync::Conf;
 use palisade_node::cluster::{self as local, watchdog};
+use palisade_node::service::in_cluster::Service;
 
 use super::configuration::Setup;
 use super::report::Finding;
 use crate::host;
+use crate::problem::Problem;
 
 /// Where agents are, if `OCF_ROOT` does not name another place.
 const OCF_ROOT: &str = "/usr/lib/ocf";
@@ -23,6 +26,7 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
     let unfinished = host::cib().filter(|_| !Conf::member_names().is_empty());
     let unfinished = unfinished.as_ref().and_then(host::pacemaker::unfinished_cluster);
     findings.extend(unfinished.map(|problem| Finding::warning("cluster", "", problem.text)));
+    findings.extend(daemons().into_iter().map(|problem| Finding::of("cluster", problem)));
     let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
     let views: Vec<&HostView> = setup.views.iter().filter(needs_engine).collect();
     if views.is_empty() {
@@ -37,6 +41,21 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
             findings.extend(fencing(&view.resource, &setup.file));
         }
     }
+}
+
+/// Those that a node of a cluster needs, and that are stopped or suspended.
+fn daemons() -> Vec<Problem> {
+    if Conf::member_names().is_empty() {
+        return Vec::new();
+    }
+    if let Some(stopped) = host::pacemaker::stopped() {
+        return vec![stopped];
+    }
+    let needs_sentinel = host::cib().is_some_and(|cib| {
+        cib::has_fence_agent(&cib) && Service::all(&cib).iter().any(|one| one.has_native_agents)
+    });
+    let sentinel = needs_sentinel.then(host::pacemaker::missing_sentinel).flatten();
+    sentinel.into_iter().chain(host::pacemaker::suspended_daemon()).collect()
 }
 
 fn watchdog_wait() -> Option<Finding> {

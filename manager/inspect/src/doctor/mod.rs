@@ -32,8 +32,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn run(file: Option<&str>, asks_peers: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut setup = configuration::look(file, &mut findings);
-    let unmounted = pools::unmounted(&pools::disks(&setup.views));
-    findings.splice(..0, unmounted.into_iter().map(|problem| Finding::of("pool", problem)));
+    let disks = pools::disks(&setup.views);
+    let causes = pools::unmounted(&disks).into_iter().chain(pools::failed(&disks));
+    findings.splice(..0, causes.map(|problem| Finding::of("pool", problem)));
     let running = running(&mut setup.views, &mut findings);
     let mut voted = tiebreaker::resources();
     voted.retain(|voted| running.iter().all(|status| status.name != voted.name));

@@ -46,7 +46,7 @@ pub fn problems() -> Vec<Problem> {
 fn suspended_tokens(names: &[String]) -> Problem {
     let text = format!(
         "The managers were restored from backups, and may lack later changes. These API tokens are refused, because they may \
-         have been deleted since: {}.",
+         have been deleted since: {}. Run 'palisade manager token resume' or 'delete' for each.",
         names.join(", ")
     );
     let remedy = vec![

@@ -98,13 +98,23 @@ pub const SUBJECT: &str = "Pacemaker";
 
 /// Why a node of a cluster has no status from Pacemaker.
 pub fn silence() -> Problem {
-    let (short, text) = if tool::has_systemd() && !tool::unit_is("is-active", "pacemaker") {
-        ("Pacemaker is stopped", "Pacemaker is stopped; run 'systemctl start pacemaker' there.".to_owned())
-    } else {
+    stopped().unwrap_or_else(|| {
         let busy = "Pacemaker does not answer; on a busy node, try 'palisade status --timeout 60'.";
-        ("Pacemaker not responding", isolation().unwrap_or_else(|| busy.to_owned()))
-    };
-    problem(Level::Weak, SUBJECT, short, text, Vec::new())
+        problem(
+            Level::Weak,
+            SUBJECT,
+            "Pacemaker not responding",
+            isolation().unwrap_or_else(|| busy.to_owned()),
+            Vec::new(),
+        )
+    })
+}
+
+/// Call it only on a node of a cluster.
+pub fn stopped() -> Option<Problem> {
+    let text = "Pacemaker is stopped; run 'systemctl start pacemaker' there.";
+    (tool::has_systemd() && !tool::unit_is("is-active", "pacemaker"))
+        .then(|| problem(Level::Weak, SUBJECT, "Pacemaker is stopped", text.to_owned(), Vec::new()))
 }
 
 /// A cluster that `palisade cluster create` has not finished. Pacemaker starts nothing in it.

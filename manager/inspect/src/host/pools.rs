@@ -1,6 +1,6 @@
-//! Thin pools that are full or soon will be, and backing disks that are gone.
+//! Thin pools that are full or soon will be, pools that are not mounted or have failed, and backing disks that are gone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use palisade_conf::HostView;
@@ -11,6 +11,7 @@ use palisade_volume::storage::{self, Usage, pool_mounts};
 use crate::problem::{Level, Problem, problem};
 
 pub const NOT_MOUNTED: &str = "pool is not mounted";
+pub const FAILED: &str = "the file system of its pool has shut down";
 
 const WARNING_PERCENT: u64 = 80;
 
@@ -100,8 +101,38 @@ fn missing(disks: &[(String, PathBuf)]) -> impl Iterator<Item = &(String, PathBu
     disks.iter().filter(|(_, path)| path.try_exists().is_ok_and(|exists| !exists))
 }
 
-/// An engine keeps using a file that was deleted, so nothing else shows the loss before the next start.
-pub fn missing_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
+/// The resources whose disk is a file in a file system that has shut down. Their engines notice that only at the next I/O.
+pub fn failed(disks: &[(String, PathBuf)]) -> Vec<Problem> {
+    let mut directories = BTreeMap::new();
+    let of = |(name, path): &(String, PathBuf)| {
+        let directory = path.parent().filter(|_| !path.starts_with("/dev"))?;
+        let has_failed =
+            *directories.entry(directory.to_owned()).or_insert_with(|| pool_mounts::has_shut_down(path));
+        let text = || {
+            format!(
+                "The file system of {} has shut down after an error, so this copy is unusable.",
+                directory.display()
+            )
+        };
+        let remedy = || {
+            vec![
+                "journalctl -k -e   # shows the cause".to_owned(),
+                format!(
+                    "palisade drbdadm detach --force {name}   # and each other volume in that pool, if it is still attached"
+                ),
+                "umount MOUNTPOINT && mount MOUNTPOINT   # repair the file system in between, if necessary"
+                    .to_owned(),
+                format!("palisade drbdadm attach {name}"),
+            ]
+        };
+        has_failed.then(|| problem(Level::Bad, name, FAILED, text(), remedy()))
+    };
+    disks.iter().filter_map(of).collect()
+}
+
+/// The disks that are missing or [failed]. An engine keeps using a file that was deleted, so nothing else shows the loss before
+/// the next start.
+pub fn lost_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
     let of = |(name, path): &(String, PathBuf)| {
         if let Some(text) = why_unmounted(path) {
             return not_mounted(name, text);
@@ -119,7 +150,7 @@ pub fn missing_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
         ];
         problem(Level::Weak, name, "backing disk is missing", text, remedy)
     };
-    missing(disks).map(of).collect()
+    missing(disks).map(of).chain(failed(disks)).collect()
 }
 
 pub fn not_responding() -> Problem {

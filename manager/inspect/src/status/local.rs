@@ -245,7 +245,7 @@ pub fn report(timeout: Duration) -> Report {
     }
     let disks = pools::disks(&views);
     let usage =
-        in_background(move || (pools::usage(&disks), pools::unmounted(&disks), pools::missing_disks(&disks)));
+        in_background(move || (pools::usage(&disks), pools::unmounted(&disks), pools::lost_disks(&disks)));
     let mut resources = unpaused_resources(&views, timeout);
     // Each would count as a second volume of its name, and an unavailable one.
     for removal in leftovers::removals(resources.iter().filter_map(|resource| resource.state.as_ref())) {
@@ -266,15 +266,15 @@ pub fn report(timeout: Duration) -> Report {
         old::outdated(running.iter().map(|state| state.name.clone())).map(|(name, _)| name).collect();
     let usage = usage.recv_timeout(deadline.left());
     problems.extend(usage.is_err().then(pools::not_responding));
-    let (usage, unmounted, mut missing_disks) = usage.unwrap_or_default();
+    let (usage, unmounted, mut lost_disks) = usage.unwrap_or_default();
     problems.extend(unmounted);
-    missing_disks.retain(|problem| views.iter().any(|view| problem.is_about(&view.resource)));
+    lost_disks.retain(|problem| views.iter().any(|view| problem.is_about(&view.resource)));
     let entries = catalog::known();
     let found = [
         host::files::lost(&entries, &views),
         host::policies::problems(&entries, &views),
         pools::problems(&usage, &running),
-        missing_disks,
+        lost_disks,
         boot::problems(&views, &running),
         devices::problems(&running),
         exports::problems(&views),

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::Health;
 use super::local::{Host, Report, Resource};
-use crate::host::{files, schedules};
+use crate::host::{files, pools, schedules};
 use crate::lag::{self, are_rivals, has_image};
 use crate::problem::{self, INTERRUPTED, Level, Problem};
 use crate::scrub::Summary;
@@ -115,14 +115,15 @@ pub fn all(reports: &BTreeMap<&str, &Report>) -> Vec<Volume> {
     for resource in reports.values().flat_map(|report| &report.resources) {
         // Nodes that do not name each other have different volumes of one name.
         let same_name = groups.entry(&resource.name).or_default();
-        match same_name
-            .iter_mut()
-            .find(|group| group.iter().any(|one| names(one, resource) && names(resource, one)))
-        {
-            Some(group) => group.push(resource),
-            None => same_name.push(vec![resource]),
-        }
+        // It may join two groups, if one has an old file.
+        let linked = same_name
+            .extract_if(.., |group| group.iter().any(|one| names(one, resource) && names(resource, one)));
+        let group = linked.flatten().chain([resource]).collect();
+        same_name.push(group);
     }
+    groups
+        .values_mut()
+        .for_each(|same_name| same_name.sort_by_key(|group| group.first().map(|one| own(one))));
     let answered: BTreeSet<&str> = reports.keys().copied().collect();
     let judge = |group: &Vec<&Resource>| {
         let mut volume = Volume::of(group, &answered)?;
@@ -233,6 +234,14 @@ impl<'r> Evidence<'r> {
             && self.reaches(leader, host)
             && is_vouched_for
             && self.state(&host.name).is_none_or(says_so)
+            && !self.has_failed_pool(host)
+    }
+
+    /// An idle engine does not notice that.
+    fn has_failed_pool(&self, host: &Host) -> bool {
+        let mut problems =
+            self.reports.iter().filter(|report| own(report) == host.name).flat_map(|report| &report.problems);
+        problems.any(|problem| problem.short == pools::FAILED)
     }
 
     fn volumes(&self, host: &Host) -> impl Iterator<Item = u16> {
@@ -849,6 +858,16 @@ mod tests {
             "{:?}",
             found.problem
         );
+    }
+
+    #[test]
+    fn an_old_file_on_any_node_leaves_one_volume() {
+        for (old, omitted) in [(0, 1), (1, 0), (2, 0), (0, 2)] {
+            let mut reports =
+                [0, 1, 2].map(|id| Report { resources: vec![healthy(id)], ..Report::default() });
+            reports[old].resources[0].hosts.retain(|host| host.id != omitted);
+            assert_eq!(all(&NAMES.into_iter().zip(&reports).collect()).len(), 1, "{old} omits {omitted}");
+        }
     }
 
     #[test]

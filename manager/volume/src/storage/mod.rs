@@ -152,6 +152,7 @@ impl Disk {
         match lvm().and_then(|lvm| lvm.volume_at(path)?.context("not listed by lvs")) {
             Ok((group, name, thin)) => Ok(Self { pool: Pool::Lvm { group, thin }, name }),
             Err(_) if !path.exists() => {
+                pool_mounts::check_mounted(path)?;
                 bail!("disk {shown} is missing; create or activate it, then attach it")
             }
             Err(why) => {

@@ -2,9 +2,11 @@
 //! below the mount point.
 
 use std::fs;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use nix::libc;
 use palisade_os::{file, mounts};
 
 use crate::config;
@@ -14,8 +16,17 @@ use crate::config::layout::{self, Layout};
 const SEEN: &str = "/var/lib/palisade/pool-mounts";
 const SEEN_BYTES_MAX: u64 = 1 << 20;
 
-/// Fails if the file system of `path` is not mounted.
+/// Whether the file system of a file or directory has shut down after an error. ext4 then still answers `stat`.
+pub fn has_shut_down(path: &Path) -> bool {
+    let opened = fs::File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
+    opened.is_err_and(|why| why.raw_os_error() == Some(libc::EIO))
+}
+
+/// Fails if the file system of `path` is not mounted, or has shut down.
 pub fn check_mounted(path: &Path) -> Result<()> {
+    if !path.starts_with("/dev") && has_shut_down(path) {
+        bail!("the file system of {} has shut down; see 'palisade doctor' on that node", path.display());
+    }
     let mounted = mounts::current()?;
     let is_mounted = |point: &PathBuf| {
         let point = fs::canonicalize(point).unwrap_or_else(|_| point.clone());
