@@ -109,7 +109,13 @@ pub fn run(args: &Args) -> Result<Finished> {
         Executor { wanted: &wanted, observed: &Observed::new(), force: true, former_owner: manifest.owner };
     if begun.is_none() {
         ensure!(!observe::reachable(&wanted, "backup recover")?.contains_key(name), exists());
-        executor.check(&apply::plan(&wanted, executor.observed, Extras::Keep)?.steps)?;
+        executor.check(&apply::plan(&wanted, executor.observed, Extras::Keep)?.steps).map_err(|why| {
+            let hint = args
+                .on
+                .is_empty()
+                .then(|| anyhow!("these are the nodes of the original; to use others, add --on NODE,NODE"));
+            hint.into_iter().fold(Errors::from(why), Errors::and)
+        })?;
     }
     if args.dry_run {
         notice(&format!("{name}: would be recovered from {}\n{}", backup.describe(), dry_run::Stopped));

@@ -67,12 +67,12 @@ pub fn run(args: &Args) -> Result<()> {
             );
         }
         Command::List { json: true } => {
-            print(&json(&manager::send(&call::tokens())?)?);
+            print(&json(&catalog::list(&call::tokens())?)?);
         }
         Command::List { json: false } => {
             print(&table(
                 ["NAME", "ROLE", "EXPIRES", "STATE"],
-                manager::send(&call::tokens())?.into_iter().map(row),
+                catalog::list(&call::tokens())?.into_iter().map(row),
             ));
         }
         Command::Resume { name } => {
