@@ -26,6 +26,7 @@ use crate::problem::{self, Level, Problem};
 use crate::status;
 use crate::status::forecast::Risk;
 use crate::status::service::Row;
+use crate::status::volume::NodeProblem;
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -147,7 +148,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     add_causes(views, &mut explained);
     let status: Cluster = LazyCell::new(status::gather_patiently);
     let glance: Cluster = LazyCell::new(status::gather_briefly);
-    explained.iter_mut().for_each(|one| add_differing_files(&status, &glance, one));
+    explained.iter_mut().for_each(|one| add_remote_causes(&status, &glance, one));
     // The advice for any other problem would bring such a resource back.
     let removals = host::leftovers::removals(explained.iter().filter_map(|one| one.state.as_ref()));
     for problem in host::leftovers::problems(views, &leftover::deletions(None)).into_iter().chain(removals) {
@@ -176,8 +177,8 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
 type Cluster = LazyCell<status::Status>;
 
 /// Nodes with different resource files refuse or ignore each other, and neither learns why. A file that lacks an asynchronous
-/// replica leaves no sign at all, so each file that `palisade volume` wrote gets a `glance`.
-fn add_differing_files(status: &Cluster, glance: &Cluster, one: &mut Explained) {
+/// replica leaves no sign at all, and nor does the lost disk of an idle peer, so each file that `palisade volume` wrote gets a `glance`.
+fn add_remote_causes(status: &Cluster, glance: &Cluster, one: &mut Explained) {
     let may_differ = |state: &ResourceStatus| {
         state.connections.iter().any(|peer| peer.connection_state == ConnectionState::StandAlone)
             || state.obstacles.rosters.values().any(|roster| !roster.unconfigured.is_empty())
@@ -188,7 +189,16 @@ fn add_differing_files(status: &Cluster, glance: &Cluster, one: &mut Explained) 
         _ => return,
     };
     let volumes = status.volumes.iter().filter(|volume| volume.name == one.name);
-    let problems = volumes.flat_map(|volume| &volume.problems).map(|found| &found.problem);
+    let problems = volumes.flat_map(|volume| &volume.problems);
+    let lost = problems
+        .clone()
+        .filter(|found| !is_local(&found.node) && pools::LOST.contains(&&*found.problem.short));
+    one.problems.extend(lost.map(|NodeProblem { node, problem }| Problem {
+        about: format!("{}:{node}", one.name),
+        remedy: vec![format!("{node}# palisade explain {}", one.name)],
+        ..problem.clone()
+    }));
+    let problems = problems.map(|found| &found.problem);
     let found =
         Vec::from_iter(problems.filter(|problem| [files::DIFFER, files::OMITTED].contains(&&*problem.short)));
     // That site is up, so a forced promotion would be the wrong advice.

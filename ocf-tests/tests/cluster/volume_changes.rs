@@ -75,6 +75,7 @@ fn options_and_nodes_change_under_load() {
     volume(&lab, "add-replica web charlie");
     succeeds(&lab, "charlie", "rm /var/lib/volumes/web");
     shows(&lab, "alice", "palisade status", "charlie: web: backing disk is missing");
+    shows(&lab, "alice", "palisade status | grep ^web", "degraded");
     shows(&lab, "charlie", "palisade explain", "palisade volume add-replica web charlie");
     succeeds(&lab, "charlie", "palisade drbdadm detach web");
     volume(&lab, "add-replica web charlie");

@@ -146,6 +146,7 @@ fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_sys
     for command in ["status", "explain web | head -1", "doctor --no-ssh | head -1", "volume pools 2>&1"] {
         shows(&lab, "bob", &format!("palisade {command}"), "has shut down");
     }
+    shows(&lab, "alice", "palisade explain web", "bob# palisade explain web");
     let remount = "umount /var/lib/volumes && mount /dev/vdb /var/lib/volumes";
     succeeds(
         &lab,

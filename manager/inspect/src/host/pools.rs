@@ -11,7 +11,10 @@ use palisade_volume::storage::{self, Usage, pool_mounts};
 use crate::problem::{Level, Problem, problem};
 
 pub const NOT_MOUNTED: &str = "pool is not mounted";
+const MISSING: &str = "backing disk is missing";
 pub const FAILED: &str = "the file system of its pool has shut down";
+/// With these problems, a replica is no copy.
+pub const LOST: [&str; 2] = [MISSING, FAILED];
 
 const WARNING_PERCENT: u64 = 80;
 
@@ -122,7 +125,9 @@ pub fn failed(disks: &[(String, PathBuf)]) -> Vec<Problem> {
                 ),
                 "umount MOUNTPOINT && mount MOUNTPOINT   # repair the file system in between, if necessary"
                     .to_owned(),
-                format!("palisade drbdadm attach {name}"),
+                format!(
+                    "palisade drbdadm attach {name}   # if it fails, a process still has the old mount: reboot this node"
+                ),
             ]
         };
         has_failed.then(|| problem(Level::Bad, name, FAILED, text(), remedy()))
@@ -148,7 +153,7 @@ pub fn lost_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
                 palisade_os::hostname()
             ),
         ];
-        problem(Level::Weak, name, "backing disk is missing", text, remedy)
+        problem(Level::Weak, name, MISSING, text, remedy)
     };
     missing(disks).map(of).chain(failed(disks)).collect()
 }

@@ -8,7 +8,7 @@ use palisade_control::{
     ConnectionState, ConnectionStatus, DiskState, LagStatus, ReplicationState, ResourceStatus, Role,
 };
 use palisade_node::backup::record;
-use palisade_node::state::is_up_to_date;
+use palisade_node::state::{is_connected, is_up_to_date};
 use palisade_roster::{NodeId, NodeMask, Roster};
 use serde::Serialize;
 
@@ -133,8 +133,10 @@ pub fn all(reports: &BTreeMap<&str, &Report>) -> Vec<Volume> {
     groups.values().flatten().filter_map(judge).collect()
 }
 
+/// An engine keeps its connections when an old file is restored under it.
 fn names(one: &Resource, other: &Resource) -> bool {
     one.hosts.iter().any(|host| host.name == own(other))
+        || one.state.as_ref().is_some_and(|state| is_connected(state, own(other)))
 }
 
 /// Finds a node of `group` that has the same roster as a node outside it, whose file omits it.
@@ -234,14 +236,14 @@ impl<'r> Evidence<'r> {
             && self.reaches(leader, host)
             && is_vouched_for
             && self.state(&host.name).is_none_or(says_so)
-            && !self.has_failed_pool(host)
+            && !self.has_lost_disk(host)
     }
 
-    /// An idle engine does not notice that.
-    fn has_failed_pool(&self, host: &Host) -> bool {
+    /// An engine notices a failed pool only at its next I/O, and a deleted file only at its next start.
+    fn has_lost_disk(&self, host: &Host) -> bool {
         let mut problems =
             self.reports.iter().filter(|report| own(report) == host.name).flat_map(|report| &report.problems);
-        problems.any(|problem| problem.short == pools::FAILED)
+        problems.any(|problem| pools::LOST.contains(&&*problem.short))
     }
 
     fn volumes(&self, host: &Host) -> impl Iterator<Item = u16> {
@@ -867,6 +869,8 @@ mod tests {
                 [0, 1, 2].map(|id| Report { resources: vec![healthy(id)], ..Report::default() });
             reports[old].resources[0].hosts.retain(|host| host.id != omitted);
             assert_eq!(all(&NAMES.into_iter().zip(&reports).collect()).len(), 1, "{old} omits {omitted}");
+            let pair = [old, omitted as usize].map(|id| (NAMES[id], &reports[id]));
+            assert_eq!(all(&pair.into()).len(), 1, "{old} omits {omitted}, and the third node is silent");
         }
     }
 
