@@ -18,7 +18,9 @@ use crate::restored;
 const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_WITHOUT_LEADER: Duration = Duration::from_secs(1);
 /// A follower may be the only node that another epoch still accepts, so it asks all members once in so many rounds.
-const FULL_SURVEY_EVERY: u32 = 10;
+const FULL_SURVEY_EVERY: usize = 10;
+/// Each member costs a TLS handshake at both ends, so the number of rounds is multiplied for every so many.
+const FULL_SURVEY_MEMBERS: usize = 4;
 /// Several elections fit into this time.
 const STRANDED_AFTER: Duration = Duration::from_secs(10);
 
@@ -33,7 +35,7 @@ pub async fn start(manager: &Manager) {
 
 /// What one round remembers for the next.
 struct Memory {
-    round: u32,
+    round: usize,
     /// What the record included.
     settled: Seen,
     /// When this node last had a leader.
@@ -77,7 +79,8 @@ pub async fn maintain(manager: Arc<Manager>) {
 
 async fn step(manager: &Manager, last: &mut Memory) -> Result<(), Error> {
     let (found, removal) = survey::ask(manager, last.round != 0).await;
-    last.round = (last.round + 1) % FULL_SURVEY_EVERY;
+    let rounds = FULL_SURVEY_EVERY * manager.other_members().len().div_ceil(FULL_SURVEY_MEMBERS).max(1);
+    last.round = (last.round + 1) % rounds;
     if !found.is_left_out(&last.settled) {
         last.included = Instant::now();
     }
