@@ -31,7 +31,7 @@ use crate::restored;
 const EXIT_UNREADABLE: u8 = 3;
 /// The key in [`State::problems`] of a node that hears from no leader, although it reaches a majority.
 pub const NO_LEADER: &str = "leader";
-/// The same for a node that has no majority because other members do not know it.
+/// The key in [`State::problems`] of a node that has no majority because other members do not know it.
 pub const UNKNOWN: &str = "membership";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 

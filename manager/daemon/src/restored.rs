@@ -36,7 +36,7 @@ pub fn detect(store: &Path) -> bool {
 
 /// Decides about the tokens that came with a restored store. Returns false while it has to catch up with another member.
 ///
-/// A member that was not restored knows which of them were deleted. If none answers, they are suspended.
+/// A member that was not restored knows which of them were deleted, unless it was down then. If none answers, they are suspended.
 pub async fn settle_tokens(manager: &Manager) -> Result<bool, Error> {
     if !manager.state().doubts_tokens {
         return Ok(true);
