@@ -42,7 +42,7 @@ cleanup() {
     rm -rf "$scratch"
 }
 trap cleanup EXIT
-trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
+trap 'echo "FAILED: lines $LINENO ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
 
 # What a lab could leave behind: its processes, mounts, links, loop devices, cgroups, files.
 leftovers() {
@@ -378,7 +378,7 @@ test_reboot() {
     await 20 "stack stopped" on bob sh -c '! pidof corosync pacemakerd >/dev/null'
     lab cluster start bob
     lab wait >/dev/null
-    on bob pkill -KILL pacemaker-contr
+    on bob pkill -KILL pacemaker-contr || true # the reboot can end this command too
     await 10 "bob panics" event "bob: reboots itself"
     lab wait alice,bob,charlie >/dev/null
     lab down
