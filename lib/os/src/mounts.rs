@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::makedev;
+use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::file::{FileError, failed};
 
@@ -22,6 +23,8 @@ pub struct Mount {
     pub source: PathBuf,
     /// Whether the file system, not just this mount of it, is read-write.
     pub writable: bool,
+    /// Whether the table shows that an error has stopped the file system. XFS, and ext4 in some kernels, show nothing.
+    pub has_stopped: bool,
     /// The device number of the file system.
     pub device: u64,
     /// The ID of the mount, which is unique across namespaces.
@@ -46,15 +49,24 @@ impl Mount {
         let (id, parent) = (number()?, number()?);
         let (major, minor) = str::from_utf8(fields.next()?).ok()?.split_once(':')?;
         let (root, mount_point) = (unescape(fields.next()?), unescape(fields.next()?));
+        let own_options = fields.next()?;
         fields.find(|field| *field == b"-")?;
+        let (fs_type, source, options) = (fields.next()?, fields.next()?, fields.next()?);
+        let has = |list: &[u8], name: &[u8]| list.split(|byte| *byte == b',').any(|option| option == name);
+        let writable = has(options, b"rw");
+        // `mount -o remount,ro` changes both lists, and an error only that of the file system. A recent ext4 keeps `rw` there too.
+        let has_stopped = (has(own_options, b"rw") && !writable)
+            || has(options, b"emergency_ro")
+            || has(options, b"shutdown");
         Some(Self {
             id,
             parent,
             mount_point,
             root,
-            fs_type: String::from_utf8_lossy(fields.next()?).into_owned(),
-            source: unescape(fields.next()?),
-            writable: fields.next()?.split(|byte| *byte == b',').any(|option| option == b"rw"),
+            fs_type: String::from_utf8_lossy(fs_type).into_owned(),
+            source: unescape(source),
+            writable,
+            has_stopped,
             device: makedev(major.parse().ok()?, minor.parse().ok()?),
         })
     }
@@ -66,6 +78,21 @@ impl Mount {
 /// `/proc` is not mounted.
 pub fn current() -> Result<Vec<Mount>, FileError> {
     of_process(Path::new("/proc/self"))
+}
+
+/// The mount that has an existing file or directory.
+#[must_use]
+pub fn containing(path: &Path) -> Option<Mount> {
+    let path = path.canonicalize().ok()?;
+    let above = current().ok()?.into_iter().filter(|mount| path.starts_with(&mount.mount_point));
+    above.max_by_key(|mount| mount.mount_point.as_os_str().len())
+}
+
+/// Whether a file or directory is on a read-only mount, or on a file system that [has stopped](Mount::has_stopped).
+#[must_use]
+pub fn is_read_only(path: &Path) -> bool {
+    statvfs(path).is_ok_and(|found| found.flags().contains(FsFlags::ST_RDONLY))
+        || containing(path).is_some_and(|mount| mount.has_stopped)
 }
 
 /// The mounts that the process with this directory in `/proc` sees.
@@ -107,6 +134,18 @@ mod tests {
         assert!(mount.writable);
         assert!(mount.is_on(makedev(7, 5)) && !mount.is_on(makedev(4000, 4)));
         assert_eq!(Mount::parse(b"36 35"), None);
+    }
+
+    #[test]
+    fn an_error_is_told_from_a_read_only_mount() {
+        let has_stopped = |own: &str, shared: &str| {
+            let line = format!("36 35 7:5 / /srv {own},relatime - ext4 /dev/drbd100 {shared}");
+            Mount::parse(line.as_bytes()).unwrap().has_stopped
+        };
+        assert!(has_stopped("rw", "ro,errors=remount-ro"));
+        assert!(has_stopped("rw", "rw,errors=remount-ro,emergency_ro") && has_stopped("ro", "rw,shutdown"));
+        assert!(!has_stopped("rw", "rw,errors=remount-ro"));
+        assert!(!has_stopped("ro", "ro") && !has_stopped("ro", "rw"));
     }
 
     #[test]

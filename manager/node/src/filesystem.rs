@@ -149,17 +149,18 @@ pub fn mounts(device: &Path) -> Result<Vec<Mount>> {
     Ok(mounts::current()?.into_iter().filter(|mount| mount.is_on(rdev)).filter(is_visible).collect())
 }
 
-/// Where a device has a file system that has shut down. XFS stays mounted after an I/O error, but [`mounts`] cannot see it.
+/// Where a device has a file system that has shut down after an error. It stays mounted, but [`mounts`] may not see it.
 pub fn dead_mount(device: &Path) -> Option<PathBuf> {
     let rdev = fs::metadata(device).ok()?.rdev();
-    let is_dead =
-        |point: &PathBuf| fs::metadata(point).is_err_and(|why| why.raw_os_error() == Some(nix::libc::EIO));
-    mounts::current()
-        .ok()?
-        .into_iter()
-        .filter(|mount| mount.is_on(rdev))
-        .map(|mount| mount.mount_point)
-        .find(is_dead)
+    // Only the first mount counts, because a bind mount keeps its `rw` when another one is made read-only on purpose.
+    let mount = mounts::current().ok()?.into_iter().find(|mount| mount.is_on(rdev))?;
+    let at = mount.mount_point;
+    // An ext4 that has shut down still answers `stat`.
+    let answer = match &*mount.fs_type {
+        "ext4" => rustix::fs::getxattr(&at, "user.palisade.never-set", &mut [0_u8; 1]).map(drop),
+        _ => rustix::fs::stat(&at).map(drop),
+    };
+    (mount.has_stopped || answer == Err(rustix::io::Errno::IO)).then_some(at)
 }
 
 /// Flushes and freezes the file system of a volume. Returns the mount point to [`thaw`], if there is one.

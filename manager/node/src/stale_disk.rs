@@ -29,7 +29,7 @@ pub struct StaleDisk {
 impl StaleDisk {
     /// Runs on the old node. It fails if the disk has to stay, so that `palisade status` shows that.
     pub fn apply(&self) -> Result<()> {
-        pool_mounts::check_mounted(&self.path)?;
+        pool_mounts::check_usable(&self.path)?;
         let is_unused = inventory::users(config::configuration()?.as_ref(), &self.path).is_empty();
         let Some(disk) = Disk::at(&self.path).ok().filter(|_| is_unused) else { return Ok(()) };
         self.delete(&disk).map_err(|why| {

@@ -218,7 +218,7 @@ pub fn own_disk_path(name: &str) -> Result<Option<PathBuf>> {
 
 /// Fails if this node has a disk of the volume, and its pool is not mounted.
 pub fn check_pool(name: &str) -> Result<()> {
-    own_disk_path(name).ok().flatten().map_or(Ok(()), |disk| pool_mounts::check_mounted(&disk))
+    own_disk_path(name).ok().flatten().map_or(Ok(()), |disk| pool_mounts::check_usable(&disk))
 }
 
 pub fn disk_space(name: &str) -> Result<DiskSpace> {

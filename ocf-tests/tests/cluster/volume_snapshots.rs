@@ -114,6 +114,30 @@ fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one(
 }
 
 #[test]
+fn status_sees_an_ext4_that_has_stopped_on_a_volume_or_below_it() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    let pool = "umount /var/lib/volumes && mkfs.ext4 -qF /dev/vdb && mount /dev/vdb /var/lib/volumes";
+    succeeds(&lab, "bob", pool);
+    let create = "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie --mkfs ext4";
+    succeeds(&lab, "alice", create);
+    for fault in ["mount -o remount,abort,errors=remount-ro", "xfs_io -xc shutdown"] {
+        succeeds(&lab, "alice", "mount /dev/drbd100 /mnt");
+        healthy(&lab, "bob");
+        succeeds(&lab, "alice", &format!("{fault} /mnt && ! touch /mnt/file"));
+        shows(&lab, "bob", "palisade status", "has shut down");
+        succeeds(&lab, "alice", "umount /mnt");
+    }
+    succeeds(&lab, "alice", "mount /dev/drbd100 /mnt && mount -o remount,ro /mnt");
+    healthy(&lab, "bob");
+
+    succeeds(&lab, "alice", "umount /mnt");
+    shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
+    succeeds(&lab, "bob", "mount -o remount,abort,errors=remount-ro /var/lib/volumes");
+    shows(&lab, "alice", "palisade status", "the file system of its pool has shut down");
+}
+
+#[test]
 fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_system() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);

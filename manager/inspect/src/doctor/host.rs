@@ -6,7 +6,7 @@ use std::path::Path;
 
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::sys::stat::{major, minor};
-use nix::sys::statvfs::{FsFlags, statvfs};
+use nix::sys::statvfs::statvfs;
 use palisade_control::{Client, ResourceStatus};
 use palisade_volume::engines;
 
@@ -44,8 +44,8 @@ pub fn look(running: &[ResourceStatus], findings: &mut Vec<Finding>) {
 /// An engine notices this only when it has to vote, which is during a failure.
 fn state_directory() -> Option<Finding> {
     let directory = palisade_metadata::note::state_directory(None);
-    let file_system = directory.ancestors().find_map(|path| statvfs(path).ok())?;
-    let (fault, remedy) = if file_system.flags().contains(FsFlags::ST_RDONLY) {
+    let (path, file_system) = directory.ancestors().find_map(|path| Some((path, statvfs(path).ok()?)))?;
+    let (fault, remedy) = if palisade_os::mounts::is_read_only(path) {
         ("read-only", "remount its file system read-write")
     } else if file_system.blocks() > 0 && file_system.blocks_free() == 0 {
         ("full", "free some space on its file system")

@@ -88,7 +88,7 @@ pub fn is_unmounted(view: &HostView) -> bool {
 }
 
 fn why_unmounted(disk: &Path) -> Option<String> {
-    pool_mounts::check_mounted(disk).err().map(|why| format!("{why:#}."))
+    pool_mounts::check_usable(disk).err().map(|why| format!("{why:#}."))
 }
 
 fn not_mounted(about: &str, text: String) -> Problem {

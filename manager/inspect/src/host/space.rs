@@ -9,12 +9,13 @@ use palisade_node::example::shell_word;
 use palisade_node::filesystem::{self, FULL_BYTES, usage};
 use palisade_node::service::in_cluster::Service;
 use palisade_os::human;
-use palisade_os::mounts::Mount;
+use palisade_os::mounts::{self, Mount};
 
 use crate::problem::{Level, Problem, problem};
 
 pub const FULL: &str = "file system is full; see 'palisade volume grow'";
 pub const READ_ONLY: &str = "file system is read-only";
+pub const SHUT_DOWN: &str = "file system has shut down";
 pub const ALMOST_FULL: &str = "file system is almost full; see 'palisade volume grow'";
 const WARNING_PERCENT: u64 = 95;
 const STATE_DIRECTORIES: [&str; 2] = ["/var/lib/palisade", "/var/lib/pacemaker"];
@@ -25,7 +26,7 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
         let at = mount_point.display();
         if !writable {
             // Any other volume may have been mounted that way on purpose.
-            let text = format!("{at} is read-only, probably after an error; see 'journalctl -k'.");
+            let text = format!("{at} is read-only, but its service has to write there.");
             let remedy = vec![format!("palisade service restart {name}")];
             return services
                 .iter()
@@ -44,15 +45,15 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
             true => format!("palisade service restart {name}"),
             false => format!("umount {}   # then mount it again", shell_word(&at)),
         };
-        problem(Level::Bad, name, "file system has shut down", text, vec![remedy])
+        problem(Level::Bad, name, SHUT_DOWN, text, vec![remedy])
     };
     let primaries = running.iter().filter(|state| state.role == Role::Primary);
     let devices = primaries.flat_map(|state| state.devices.iter().map(|device| (&state.name, device.minor)));
     let of_device = |(name, minor): (&String, u32)| {
         let device = PathBuf::from(format!("/dev/drbd{minor}"));
-        match filesystem::mounts(&device).ok()?.into_iter().next() {
-            Some(mount) => of(name, mount),
-            None => filesystem::dead_mount(&device).map(|at| dead(name, at)),
+        match filesystem::dead_mount(&device) {
+            Some(at) => Some(dead(name, at)),
+            None => of(name, filesystem::mounts(&device).ok()?.into_iter().next()?),
         }
     };
     devices.filter_map(of_device).collect()
@@ -60,9 +61,10 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
 
 /// One problem at most, because the directories usually share a file system.
 pub fn of_node() -> Option<Problem> {
+    let is_immutable = |path: &str| access(path, AccessFlags::W_OK) == Err(Errno::EPERM);
     STATE_DIRECTORIES.into_iter().find_map(|path| {
         let state = match usage(path.as_ref())? {
-            _ if matches!(access(path, AccessFlags::W_OK), Err(Errno::EROFS | Errno::EPERM)) => "read-only",
+            _ if mounts::is_read_only(path.as_ref()) || is_immutable(path) => "read-only",
             (..FULL_BYTES, _) => "full",
             _ => return None,
         };

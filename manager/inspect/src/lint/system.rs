@@ -37,7 +37,7 @@ impl Facts for HostFacts {
         match std::fs::metadata(path) {
             Ok(metadata) => FileFact::Found { mode: metadata.permissions().mode() & 0o7777 },
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                match pool_mounts::check_mounted(path.as_ref()) {
+                match pool_mounts::check_usable(path.as_ref()) {
                     Ok(()) => FileFact::Missing,
                     Err(_) => FileFact::NotMounted,
                 }

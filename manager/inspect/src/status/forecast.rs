@@ -117,9 +117,10 @@ impl Forecast<'_> {
     /// Why clients cannot use it now.
     fn outage(&self) -> Option<String> {
         if let Some(node) = &self.service.node {
-            let read_only = || {
-                self.has_problem(node, space::READ_ONLY)
-                    .then(|| format!("its {} on {node}", space::READ_ONLY))
+            let unwritable = || {
+                let found =
+                    [space::READ_ONLY, space::SHUT_DOWN].into_iter().find(|one| self.has_problem(node, one));
+                found.map(|problem| format!("its {problem} on {node}"))
             };
             let state = self.volume.state;
             let blocked = || {
@@ -127,7 +128,7 @@ impl Forecast<'_> {
             };
             return self
                 .missing_link(node)
-                .or_else(read_only)
+                .or_else(unwritable)
                 .or_else(blocked)
                 .or_else(|| self.missing_engine(node));
         }

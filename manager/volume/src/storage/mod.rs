@@ -12,7 +12,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use nix::sys::statvfs::{FsFlags, statvfs};
 use palisade_metadata::{Kind, Superblock, image};
 use palisade_os::deadline::{DURATION_MAX, Deadline};
 use palisade_os::{file, human};
@@ -91,14 +90,14 @@ impl Pool {
             Self::Lvm { group, thin } => lvm()?.space(group, thin.as_deref())?,
             Self::Zfs { dataset } => zfs()?.space(dataset)?,
             Self::Files { directory } => {
-                pool_mounts::check_mounted(directory)?;
+                pool_mounts::check_usable(directory)?;
                 files::space(directory)?
             }
         })
     }
 
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Self::Files { directory } if statvfs(directory).is_ok_and(|found| found.flags().contains(FsFlags::ST_RDONLY)))
+        matches!(self, Self::Files { directory } if palisade_os::mounts::is_read_only(directory))
     }
 
     /// Whether a new disk occupies only what was written to it.
@@ -152,7 +151,7 @@ impl Disk {
         match lvm().and_then(|lvm| lvm.volume_at(path)?.context("not listed by lvs")) {
             Ok((group, name, thin)) => Ok(Self { pool: Pool::Lvm { group, thin }, name }),
             Err(_) if !path.exists() => {
-                pool_mounts::check_mounted(path)?;
+                pool_mounts::check_usable(path)?;
                 bail!("disk {shown} is missing; create or activate it, then attach it")
             }
             Err(why) => {
@@ -268,7 +267,7 @@ impl Disk {
             // A power cut may have left it empty.
             Pool::Files { .. } if self.bytes()? >= Some(bytes) => {}
             Pool::Files { directory } => {
-                pool_mounts::check_mounted(directory)?;
+                pool_mounts::check_usable(directory)?;
                 pool_mounts::remember(directory);
                 files::create(&self.path(), bytes)?;
             }

@@ -1,5 +1,5 @@
-//! Detects a directory pool whose file system is not mounted. Its disks would seem deleted, and new ones would be created
-//! below the mount point.
+//! Detects a directory pool whose file system has shut down or is not mounted. Its disks would seem deleted, and new ones would
+//! be created below the mount point.
 
 use std::fs;
 use std::os::unix::fs::OpenOptionsExt;
@@ -20,10 +20,11 @@ const SEEN_BYTES_MAX: u64 = 1 << 20;
 pub fn has_shut_down(path: &Path) -> bool {
     let opened = fs::File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
     opened.is_err_and(|why| why.raw_os_error() == Some(libc::EIO))
+        || mounts::containing(path).is_some_and(|mount| mount.has_stopped)
 }
 
 /// Fails if the file system of `path` is not mounted, or has shut down.
-pub fn check_mounted(path: &Path) -> Result<()> {
+pub fn check_usable(path: &Path) -> Result<()> {
     if !path.starts_with("/dev") && has_shut_down(path) {
         bail!("the file system of {} has shut down; see 'palisade doctor' on that node", path.display());
     }
