@@ -4,7 +4,8 @@
 %global lists %{_topdir}/LISTS
 %global selinux_module /usr/share/selinux/packages/palisade-device.cil
 # Without python3-rpm-macros, that of Enterprise Linux 9.
-%{!?python3_sitelib:%global python3_sitelib /usr/lib/python3.9/site-packages}
+%{!?python3_version:%global python3_version 3.9}
+%{!?python3_sitelib:%global python3_sitelib /usr/lib/python%{python3_version}/site-packages}
 
 Name:           palisade
 Version:        %{?commit_version}%{!?commit_version:0.2.0}
@@ -138,6 +139,8 @@ Summary:        OpenStack Cinder driver for Palisade
 Group:          System Environment/Daemons
 BuildArch:      noarch
 Requires:       palisade-platforms = %{version}-%{release}
+# No other Python would find the driver.
+Requires:       python(abi) = %{python3_version}
 
 %description cinder
 Stores Cinder's volumes as replicated volumes, with snapshots and clones.
