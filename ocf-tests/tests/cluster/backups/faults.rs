@@ -115,7 +115,7 @@ fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
     scramble(&lab, "alice", 0, 96);
     lab.order("link", &["charlie", "--reset"]).unwrap();
     assert!(!running.wait().unwrap().success());
-    shows(&lab, "bob", "palisade doctor --no-ssh", "/srv/scratch is full");
+    shows(&lab, "bob", "palisade doctor --no-ssh", "/srv/scratch: the file system is full");
     backup(&lab, "bob", "setup web --on alice,bob");
     continues(96);
     assert_eq!(["web", "web --full"].map(|words| create(&lab, "bob", words).read), [0, 96 * MIB]);

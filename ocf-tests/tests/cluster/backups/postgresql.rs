@@ -58,11 +58,10 @@ fn postgresql_is_intact_in_ten_backups_with_failovers() {
     lab.write("alice", "/tmp/check", &check).unwrap();
     for (id, committed) in backups {
         backup(&lab, "alice", &format!("restore db {id} --as copy"));
-        let found = succeeds(
-            &lab,
-            "alice",
-            "mount /dev/drbd101 /mnt && runuser -u postgres -- sh /tmp/check && umount /mnt",
-        );
+        let found =
+            succeeds(&lab, "alice", "mount /dev/drbd101 /mnt && runuser -u postgres -- sh /tmp/check");
+        // `pg_ctl stop` returns when the PID file is gone, which is before the server has exited.
+        shows(&lab, "alice", "umount -v /mnt 2>&1", "unmounted");
         let found: Vec<u64> = found.lines().map(|line| line.parse().unwrap()).collect();
         assert!(found[0] == 1 && found[1] >= committed, "{id}: {found:?}, {committed} were committed");
         succeeds(&lab, "alice", "palisade volume delete copy --yes");
