@@ -371,13 +371,18 @@ fn diff<'a>(a: &'a [String], b: &'a [String]) -> Vec<(Side, &'a str)> {
 }
 
 /// Leaves out what is chance when both sides go down at once: the states of the connection after Connected, and repeated
-/// calls of a handler.
+/// calls of a handler. On a slow machine, the second call can begin before the first one has ended.
 fn shorten(history: &mut Vec<String>) {
     if history.last().is_some_and(|h| h == "destroy")
         && let Some(last) = history.iter().rposition(|h| h.starts_with("connection:Connected "))
     {
         history.truncate(last + 1);
         history.push("destroy".to_owned());
+    }
+    for at in 0..history.len().saturating_sub(2) {
+        if history[at].starts_with("call ") && history[at] == history[at + 1] {
+            history.swap(at + 1, at + 2);
+        }
     }
     let mut at = 0;
     while at + 3 < history.len() {

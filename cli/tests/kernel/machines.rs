@@ -32,6 +32,8 @@ pub fn replay(name: &str) -> Vec<String> {
     let got = machines.output(OURS, "cat /root/events");
     let got: Vec<String> = got.lines().map(str::to_owned).collect();
     differences.extend(compare_events(OURS, &recording.events(OURS), &got));
+    // The test harness shows this only for a failure.
+    eprintln!("{}\n{}", got.join("\n"), machines.output(OURS, "cat /root/engine.log"));
     differences
 }
 

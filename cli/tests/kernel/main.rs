@@ -256,6 +256,18 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 #[test]
+fn a_repeated_handler_may_overlap_but_not_fail() {
+    let runs = |events: &[&str]| -> Vec<String> {
+        let line = |event: &&str| event.replacen(' ', " helper helper:disconnected ", 1);
+        events.iter().map(|event| format!("time {}", line(event))).collect()
+    };
+    let once = runs(&["call ", "response status:0"]);
+    let twice = |second| runs(&["call ", "call ", "response status:0", second]);
+    assert!(compare_events("vm1", &once, &twice("response status:0")).is_empty());
+    assert!(!compare_events("vm1", &once, &twice("response status:1")).is_empty());
+}
+
+#[test]
 fn a_history_begins_late_only_before_the_first_connect() {
     let h = |states: &[&str]| -> Vec<String> {
         states.iter().map(|s| format!("connection:{s} role:-")).collect()
