@@ -3,11 +3,12 @@
 
 use crate::drive::Drive;
 use crate::history::{Stale, Version, request_of};
+use crate::node::Node;
 use crate::world::{World, node_id};
 use palisade_core::state::State;
 use palisade_core::types::{NodeMask, VolumeNr};
 use palisade_core::{Core, Roster};
-use palisade_wire::enums::{DiskState, ReplState};
+use palisade_wire::enums::{DiskState, ReplState, Role};
 
 impl World {
     /// A running replica is gone, with its machine or its disk. Only a flush makes a write outlive all who have it.
@@ -32,15 +33,31 @@ impl World {
                 let has =
                     |d: &Drive| if guaranteed { d.has_kept(sector, stamp) } else { d.has(sector, stamp) };
                 let holds = |m: usize| current(m) && nodes[m].joined && has(nodes[m].drive(v));
-                // Without a roster, nodes that have lost power since restart as UpToDate, and may form a majority.
-                let is_back = |m: usize| nodes[m].core.is_some() && nodes[m].joined;
-                let has_lost =
-                    |m: &usize| !is_back(*m) && request_of(stamp) <= nodes[*m].drive(v).lost_power_at;
-                let is_outvoted =
-                    quorum && !guaranteed && voters.clone().filter(has_lost).count() * 2 > nodes.len();
-                stamp != 0 && enough && !is_outvoted && (0..nodes.len()).any(holds)
+                stamp != 0 && enough && (0..nodes.len()).any(holds)
             });
+            self.note_outvoted(v);
         }
+    }
+
+    /// Without a roster, nodes that have lost power restart as UpToDate. They may form a majority, also with replicas that have
+    /// neither a disk nor a Primary.
+    fn note_outvoted(&mut self, v: VolumeNr) {
+        if !self.has_quorum_option() || self.is_guaranteed() {
+            return;
+        }
+        let nodes = &self.nodes;
+        let is_back = |m: &Node| m.core.is_some() && m.joined;
+        let is_adrift = |m: &&Node| {
+            let state = m.core.as_ref().map(|core| core.state());
+            let has_primary = state.is_some_and(|s| s.role == Role::Primary || !s.primary_peers().is_empty());
+            is_back(m) && m.diskful() && m.disk(v) <= DiskState::Failed && !has_primary
+        };
+        let adrift = nodes.iter().filter(is_adrift).count();
+        self.histories[usize::from(v.0)].cache_lost(|_, stamp| {
+            let has_lost = |m: &&Node| !is_back(m) && request_of(stamp) <= m.drive(v).lost_power_at;
+            let lost = nodes.iter().filter(has_lost).count();
+            lost == 0 || (lost + adrift) * 2 <= nodes.len()
+        });
     }
 
     /// Peers that this Primary continued without. They may have later writes by chance, but the Primary's data wins.
@@ -53,6 +70,15 @@ impl World {
                 kept.with(node_id(n)).not()
             }
             _ => NodeMask::EMPTY,
+        }
+    }
+
+    /// A replica without its disk may just have lost its Primary.
+    pub(crate) fn note_voter_without_disk(&mut self, n: usize, s: &State) {
+        if self.nodes[n].diskful() && s.primary_peers().is_empty() {
+            for (v, _) in s.devs.iter().filter(|(_, d)| d.disk <= DiskState::Failed) {
+                self.note_outvoted(*v);
+            }
         }
     }
 

@@ -561,6 +561,7 @@ impl World {
                 self.provoke_scrub(VOLUME, None);
                 self.note_states(n, &states);
                 self.note_disks_leaving(n, &states);
+                self.note_voter_without_disk(n, &states);
                 self.check_targets(n, &states);
                 self.check_image(n);
             }
