@@ -150,14 +150,16 @@ pub fn mounts(device: &Path) -> Result<Vec<Mount>> {
 }
 
 /// Where a device has a file system that has shut down after an error. It stays mounted, but [`mounts`] may not see it.
-pub fn dead_mount(device: &Path) -> Option<PathBuf> {
+///
+/// Some kernels reveal that of an ext4 only to a call that can read the disk. Without `may_read`, it is left out, because it
+/// would hang while I/O is suspended.
+pub fn dead_mount(device: &Path, may_read: bool) -> Option<PathBuf> {
     let rdev = fs::metadata(device).ok()?.rdev();
     // Only the first mount counts, because a bind mount keeps its `rw` when another one is made read-only on purpose.
     let mount = mounts::current().ok()?.into_iter().find(|mount| mount.is_on(rdev))?;
     let at = mount.mount_point;
-    // An ext4 that has shut down still answers `stat`.
     let answer = match &*mount.fs_type {
-        "ext4" => rustix::fs::getxattr(&at, "user.palisade.never-set", &mut [0_u8; 1]).map(drop),
+        "ext4" if may_read => rustix::fs::getxattr(&at, "user.palisade.never-set", &mut [0_u8; 1]).map(drop),
         _ => rustix::fs::stat(&at).map(drop),
     };
     (mount.has_stopped || answer == Err(rustix::io::Errno::IO)).then_some(at)

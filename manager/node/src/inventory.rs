@@ -92,7 +92,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         networks: networks(),
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
-        dead_mount: device.and_then(|device| filesystem::dead_mount(&device)),
+        dead_mount: device.and_then(|device| filesystem::dead_mount(&device, false)),
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),

@@ -48,10 +48,11 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
         problem(Level::Bad, name, SHUT_DOWN, text, vec![remedy])
     };
     let primaries = running.iter().filter(|state| state.role == Role::Primary);
-    let devices = primaries.flat_map(|state| state.devices.iter().map(|device| (&state.name, device.minor)));
-    let of_device = |(name, minor): (&String, u32)| {
+    let devices = primaries.flat_map(|state| state.devices.iter().map(move |device| (state, device.minor)));
+    let of_device = |(state, minor): (&&ResourceStatus, u32)| {
+        let name = &state.name;
         let device = PathBuf::from(format!("/dev/drbd{minor}"));
-        match filesystem::dead_mount(&device) {
+        match filesystem::dead_mount(&device, !state.suspended()) {
             Some(at) => Some(dead(name, at)),
             None => of(name, filesystem::mounts(&device).ok()?.into_iter().next()?),
         }
