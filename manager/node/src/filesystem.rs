@@ -12,6 +12,7 @@ use palisade_os::child;
 use palisade_os::error::report;
 use palisade_os::file::{self, failed};
 use palisade_os::mounts::{self, Mount};
+use rustix::fs::{getxattr, stat};
 
 use crate::tool;
 
@@ -155,14 +156,19 @@ pub fn mounts(device: &Path) -> Result<Vec<Mount>> {
 /// would hang while I/O is suspended.
 pub fn dead_mount(device: &Path, may_read: bool) -> Option<PathBuf> {
     let rdev = fs::metadata(device).ok()?.rdev();
-    // Only the first mount counts, because a bind mount keeps its `rw` when another one is made read-only on purpose.
-    let mount = mounts::current().ok()?.into_iter().find(|mount| mount.is_on(rdev))?;
-    let at = mount.mount_point;
-    let answer = match &*mount.fs_type {
-        "ext4" if may_read => rustix::fs::getxattr(&at, "user.palisade.never-set", &mut [0_u8; 1]).map(drop),
-        _ => rustix::fs::stat(&at).map(drop),
+    let own = Vec::from_iter(mounts::current().ok()?.into_iter().filter(|mount| mount.is_on(rdev)));
+    let fails = |mount: &&Mount| {
+        let answer = match &*mount.fs_type {
+            "ext4" if may_read => {
+                getxattr(&mount.mount_point, "user.palisade.never-set", &mut [0_u8; 1]).map(drop)
+            }
+            _ => stat(&mount.mount_point).map(drop),
+        };
+        answer == Err(rustix::io::Errno::IO)
     };
-    (mount.has_stopped || answer == Err(rustix::io::Errno::IO)).then_some(at)
+    // Only the first, because a bind mount keeps its `rw` when another one is made read-only on purpose.
+    let stopped = own.first().filter(|mount| mount.has_stopped);
+    stopped.or_else(|| own.iter().find(fails)).map(|mount| mount.mount_point.clone())
 }
 
 /// Flushes and freezes the file system of a volume. Returns the mount point to [`thaw`], if there is one.
