@@ -216,7 +216,7 @@ pub fn own_disk_path(name: &str) -> Result<Option<PathBuf>> {
     Ok(own_path(&Layout::of(resource.with_context(|| format!("resource '{name}' is not configured"))?)?))
 }
 
-/// Fails if this node has a disk of the volume, and its pool is not mounted.
+/// Fails if this node has a disk of the volume, and its pool is not mounted or has shut down.
 pub fn check_pool(name: &str) -> Result<()> {
     own_disk_path(name).ok().flatten().map_or(Ok(()), |disk| pool_mounts::check_usable(&disk))
 }
