@@ -9,14 +9,13 @@ use std::path::Path;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
+use palisade_os::mounts::PROBE_ATTRIBUTE;
 use rustix::io::Errno;
 
 use crate::process::Process;
 use crate::state::State;
 
 pub const HELPER: &str = "filesystem-check";
-
-const ATTRIBUTE: &str = "user.palisade.never-set";
 
 /// Returns the error of a broken file system. No answer within `timeout` means that it is slow.
 pub fn error(state: &State, directory: &Path, is_writable: bool, timeout: Duration) -> Option<io::Error> {
@@ -38,8 +37,8 @@ pub fn error(state: &State, directory: &Path, is_writable: bool, timeout: Durati
 /// Entry point of the helper. Its exit code is the error number.
 pub fn main(args: &[OsString]) -> ExitCode {
     let result = match args {
-        [directory, mode] if mode == "rw" => rustix::fs::removexattr(directory, ATTRIBUTE),
-        [directory, _] => rustix::fs::getxattr(directory, ATTRIBUTE, &mut [0_u8; 1]).map(drop),
+        [directory, mode] if mode == "rw" => rustix::fs::removexattr(directory, PROBE_ATTRIBUTE),
+        [directory, _] => rustix::fs::getxattr(directory, PROBE_ATTRIBUTE, &mut [0_u8; 1]).map(drop),
         _ => Err(Errno::INVAL),
     };
     result.map_or_else(|errno| ExitCode::from(errno.raw_os_error() as u8), |()| ExitCode::SUCCESS)

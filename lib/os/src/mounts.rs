@@ -7,8 +7,13 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::stat::makedev;
 use nix::sys::statvfs::{FsFlags, statvfs};
+use rustix::fs::getxattr;
+use rustix::io::Errno;
 
 use crate::file::{FileError, failed};
+
+/// An extended attribute that no file has, so that reading or removing it only tests the file system.
+pub const PROBE_ATTRIBUTE: &str = "user.palisade.never-set";
 
 /// One line of the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,11 +93,23 @@ pub fn containing(path: &Path) -> Option<Mount> {
     above.max_by_key(|mount| mount.mount_point.as_os_str().len())
 }
 
-/// Whether a file or directory is on a read-only mount, or on a file system that [has stopped](Mount::has_stopped).
+/// Whether a file or directory is on a read-only mount, or on a file system that [has shut down](has_shut_down).
 #[must_use]
 pub fn is_read_only(path: &Path) -> bool {
-    statvfs(path).is_ok_and(|found| found.flags().contains(FsFlags::ST_RDONLY))
-        || containing(path).is_some_and(|mount| mount.has_stopped)
+    statvfs(path).is_ok_and(|found| found.flags().contains(FsFlags::ST_RDONLY)) || has_shut_down(path)
+}
+
+/// Whether an error has stopped the file system of a file or directory. It stays mounted, and the table may not show it.
+#[must_use]
+pub fn has_shut_down(path: &Path) -> bool {
+    fails_io(path) || containing(path).is_some_and(|mount| mount.has_stopped)
+}
+
+/// Probes a file system. `stat` would not do, because a stopped ext4 still answers it. This can read the disk, and so hangs
+/// while I/O is suspended.
+#[must_use]
+pub fn fails_io(path: &Path) -> bool {
+    getxattr(path, PROBE_ATTRIBUTE, &mut [0_u8; 1]) == Err(Errno::IO)
 }
 
 /// The mounts that the process with this directory in `/proc` sees.

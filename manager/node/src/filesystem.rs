@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use nix::errno::Errno;
+use nix::sys::stat::stat;
 use nix::sys::statvfs::statvfs;
 use palisade_os::child;
 use palisade_os::error::report;
 use palisade_os::file::{self, failed};
 use palisade_os::mounts::{self, Mount};
-use rustix::fs::{getxattr, stat};
 
 use crate::tool;
 
@@ -152,19 +153,13 @@ pub fn mounts(device: &Path) -> Result<Vec<Mount>> {
 
 /// Where a device has a file system that has shut down after an error. It stays mounted, but [`mounts`] may not see it.
 ///
-/// Some kernels reveal that of an ext4 only to a call that can read the disk. Without `may_read`, it is left out, because it
-/// would hang while I/O is suspended.
-pub fn dead_mount(device: &Path, may_read: bool) -> Option<PathBuf> {
+/// While the device `is_suspended`, the probe would hang. `stat` and the mount table then miss the ext4 of some kernels.
+pub fn dead_mount(device: &Path, is_suspended: impl Fn() -> bool) -> Option<PathBuf> {
     let rdev = fs::metadata(device).ok()?.rdev();
     let own = Vec::from_iter(mounts::current().ok()?.into_iter().filter(|mount| mount.is_on(rdev)));
-    let fails = |mount: &&Mount| {
-        let answer = match &*mount.fs_type {
-            "ext4" if may_read => {
-                getxattr(&mount.mount_point, "user.palisade.never-set", &mut [0_u8; 1]).map(drop)
-            }
-            _ => stat(&mount.mount_point).map(drop),
-        };
-        answer == Err(rustix::io::Errno::IO)
+    let fails = |mount: &&Mount| match is_suspended() {
+        true => stat(&mount.mount_point).is_err_and(|why| why == Errno::EIO),
+        false => mounts::fails_io(&mount.mount_point),
     };
     // Only the first, because a bind mount keeps its `rw` when another one is made read-only on purpose.
     let stopped = own.first().filter(|mount| mount.has_stopped);

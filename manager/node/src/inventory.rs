@@ -92,7 +92,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         networks: networks(),
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
-        dead_mount: device.and_then(|device| filesystem::dead_mount(&device, false)),
+        dead_mount: device.and_then(|device| filesystem::dead_mount(&device, || !serves_io(name))),
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),
@@ -100,6 +100,12 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         restore,
         is_merging: guard::merge::blocks_use(name),
     }
+}
+
+/// An engine that is slow to answer counts as suspended, because the commands that repair it need the facts too.
+fn serves_io(name: &str) -> bool {
+    let state = palisade_control::bundled_status(name, Duration::from_secs(1));
+    state.ok().flatten().is_some_and(|state| !state.suspended())
 }
 
 /// The file that `create` writes.

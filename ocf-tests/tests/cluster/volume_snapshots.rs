@@ -138,6 +138,17 @@ fn status_sees_an_ext4_that_has_stopped_on_a_volume_or_below_it() {
 }
 
 #[test]
+fn status_sees_a_system_disk_whose_shutdown_the_mount_table_hides() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    succeeds(&lab, "alice", "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie");
+    succeeds(&lab, "charlie", "mount --bind /var/lib/volumes /var/lib/pacemaker");
+    healthy(&lab, "alice");
+    succeeds(&lab, "charlie", "xfs_io -xc shutdown /var/lib/pacemaker");
+    shows(&lab, "alice", "palisade status", "/var/lib/pacemaker is read-only");
+}
+
+#[test]
 fn status_explain_and_doctor_see_a_stopped_timer_a_lost_file_and_a_dead_file_system() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use palisade_conf::HostView;
 use palisade_control::ResourceStatus;
-use palisade_os::human;
+use palisade_os::{human, mounts};
 use palisade_volume::storage::{self, Usage, pool_mounts};
 
 use crate::problem::{Level, Problem, problem};
@@ -110,7 +110,7 @@ pub fn failed(disks: &[(String, PathBuf)]) -> Vec<Problem> {
     let of = |(name, path): &(String, PathBuf)| {
         let directory = path.parent().filter(|_| !path.starts_with("/dev"))?;
         let has_failed =
-            *directories.entry(directory.to_owned()).or_insert_with(|| pool_mounts::has_shut_down(path));
+            *directories.entry(directory.to_owned()).or_insert_with(|| mounts::has_shut_down(path));
         let text = || {
             format!(
                 "The file system of {} has shut down after an error, so this copy is unusable.",

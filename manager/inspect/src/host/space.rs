@@ -52,7 +52,7 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
     let of_device = |(state, minor): (&&ResourceStatus, u32)| {
         let name = &state.name;
         let device = PathBuf::from(format!("/dev/drbd{minor}"));
-        match filesystem::dead_mount(&device, !state.suspended()) {
+        match filesystem::dead_mount(&device, || state.suspended()) {
             Some(at) => Some(dead(name, at)),
             None => of(name, filesystem::mounts(&device).ok()?.into_iter().next()?),
         }
@@ -64,18 +64,14 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
 pub fn of_node() -> Option<Problem> {
     let is_immutable = |path: &str| access(path, AccessFlags::W_OK) == Err(Errno::EPERM);
     STATE_DIRECTORIES.into_iter().find_map(|path| {
-        let state = match usage(path.as_ref())? {
-            _ if mounts::is_read_only(path.as_ref()) || is_immutable(path) => "read-only",
-            (..FULL_BYTES, _) => "full",
+        let (state, remedy) = match usage(path.as_ref()) {
+            _ if mounts::is_read_only(path.as_ref()) || is_immutable(path) => {
+                ("read-only", "journalctl -k -e   # shows whether an error has stopped it".to_owned())
+            }
+            Some((..FULL_BYTES, _)) => ("full", format!("df {path}")),
             _ => return None,
         };
         let text = format!("The file system of {path} is {state}, so this node cannot store changes.");
-        Some(problem(
-            Level::Weak,
-            "system disk",
-            &format!("system disk is {state}"),
-            text,
-            vec![format!("df {path}")],
-        ))
+        Some(problem(Level::Weak, "system disk", &format!("system disk is {state}"), text, vec![remedy]))
     })
 }

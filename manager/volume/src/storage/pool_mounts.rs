@@ -2,11 +2,9 @@
 //! be created below the mount point.
 
 use std::fs;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use nix::libc;
 use palisade_os::{file, mounts};
 
 use crate::config;
@@ -16,16 +14,9 @@ use crate::config::layout::{self, Layout};
 const SEEN: &str = "/var/lib/palisade/pool-mounts";
 const SEEN_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether the file system of a file or directory has shut down after an error. ext4 then still answers `stat`.
-pub fn has_shut_down(path: &Path) -> bool {
-    let opened = fs::File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
-    opened.is_err_and(|why| why.raw_os_error() == Some(libc::EIO))
-        || mounts::containing(path).is_some_and(|mount| mount.has_stopped)
-}
-
 /// Fails if the file system of `path` is not mounted, or has shut down.
 pub fn check_usable(path: &Path) -> Result<()> {
-    if !path.starts_with("/dev") && has_shut_down(path) {
+    if !path.starts_with("/dev") && mounts::has_shut_down(path) {
         bail!("the file system of {} has shut down; see 'palisade doctor' on that node", path.display());
     }
     let mounted = mounts::current()?;
