@@ -9,6 +9,8 @@ use anyhow::{Context, bail};
 use nix::mount::{MntFlags, umount2};
 use palisade_os::mounts::{self, Mount};
 use palisade_os::{Deadline, file};
+use rustix::fs::{Mode, OFlags, open};
+use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::namespaces::{self, Namespace};
@@ -71,6 +73,12 @@ fn attempt(call: &Call, directory: &Path, device: u64) -> anyhow::Result<()> {
             tracing::info!("unmounted {place}");
         }
     }
+    // A service that systemd has given a new root keeps the old one below it, with a copy that no mount table shows.
+    let copy = others.iter().flat_map(|namespace| &namespace.mounts).find(is_copy);
+    if elsewhere.is_none() && copy.is_some_and(|copy| is_claimed(&copy.source)) {
+        let recreated = recreate_mount_point(directory, device, &others);
+        recreated.unwrap_or_else(|error| tracing::warn!("the device is still in use: {error:#}"));
+    }
     if let Some(mount) = elsewhere {
         tracing::warn!("{} is still mounted at {}", mount.source.display(), mount.mount_point.display());
     }
@@ -123,8 +131,14 @@ fn evict(call: &Call, users: &[Process]) -> anyhow::Result<()> {
     bail!("in use by {names}")
 }
 
-/// A copy that a user namespace has inherited is locked, even for root. The kernel does detach it when its mount point is
-/// removed, which succeeds only for an empty directory.
+/// Whether a file system still has the device.
+fn is_claimed(device: &Path) -> bool {
+    open(device, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty())
+        .is_err_and(|why| why == Errno::BUSY)
+}
+
+/// Even root cannot unmount a hidden copy, or one that a user namespace has inherited. The kernel does detach it when its
+/// mount point is removed, which succeeds only for an empty directory.
 fn recreate_mount_point(directory: &Path, device: u64, others: &[Namespace]) -> anyhow::Result<()> {
     let mut mounts = others.iter().flat_map(|namespace| &namespace.mounts);
     if let Some(other) = mounts.find(|mount| mount.mount_point == directory && mount.device != device) {

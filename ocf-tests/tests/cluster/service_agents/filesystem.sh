@@ -67,6 +67,14 @@ is_free
 for pid in "${users[@]}"; do not is_alive "$pid"; done
 for pid in "${bystanders[@]}"; do is_alive "$pid"; done
 
+# systemd moves the new root of a service over the old one, which keeps a copy of the mount.
+expect 0 start
+sleeper unshare -m sh -c 'mount --rbind / /mnt && cd /mnt && mount --move . / && exec chroot . "$@"' -
+expect 0 stop
+is_free
+is_alive "$pid"
+kill "$pid"
+
 # The administrator's own mount of the device stays, with its user.
 expect 0 start
 mount /dev/vdb /mnt
