@@ -6,6 +6,7 @@ use palisade_node::backup::recover::BEGUN;
 use palisade_node::backup::repository::{self, Repository};
 use palisade_node::backup::runtime_dir;
 use palisade_node::cluster::corosync::Conf;
+use palisade_node::example::params::Address;
 use palisade_node::inventory;
 use palisade_node::message::Task;
 use palisade_node::restore::record;
@@ -20,6 +21,7 @@ use palisade_remote::nodes::Node;
 use palisade_remote::{dry_run, operation};
 use palisade_ui::{Errors, notice, outln, print};
 use palisade_volume::config::is_local;
+use palisade_volume::config::network::Network;
 use palisade_volume::guard::restore;
 use palisade_volume::storage;
 
@@ -143,10 +145,24 @@ pub fn run(args: &Args) -> Result<Finished> {
         let _ = Node::connect(host, CONNECT_TIMEOUT).and_then(|node| node.request::<()>(&task));
     }
     outln!("{name}: recovered from {}", backup.describe());
+    wanted.services.get(name).iter().for_each(|service| warn_of_clients(name, service));
     notice(&format!(
         "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups stay until 'palisade backup delete', and 'restore' and 'verify' need their ID."
     ));
     Ok(finished)
+}
+
+/// The allowed clients are those of the original, and may not exist at this site.
+fn warn_of_clients(name: &str, service: &definition::Service) {
+    let Some(address) = service.ip.as_deref().and_then(|ip| Address::parse(ip).ok()) else { return };
+    let mut allowed = service.allow.iter().filter_map(|text| text.parse::<Network>().ok());
+    if !service.allow.is_empty() && !allowed.any(|network| network.has(address.ip)) {
+        let (old, new) = (service.allow.join(","), address.network());
+        notice(&format!(
+            "warning: {name} admits only clients from {old}, as before; to add its own network, run \
+             'palisade service set {name} --allow {old},{new}'"
+        ));
+    }
 }
 
 impl Args {

@@ -174,7 +174,7 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     let _turn = Turn::take().unwrap();
     let old = some_servers(3);
     add_repository(&old, "alice");
-    let service = "[services.web]\nkind = 'postgresql'\nip = '10.43.70.100'";
+    let service = "[services.web]\nkind = 'postgresql'\nip = '10.43.70.100'\nallow = ['10.43.70.0/24']";
     old.write("alice", "/root/file", &(WEB.replace("16M", "200M").replace("snapshots", "#") + service))
         .unwrap();
     create_cluster(&old, ["alice", "bob", "charlie"]);
@@ -206,7 +206,9 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
         interrupt(&lab, "xena", &recover, step);
         succeeds(&lab, "yuri", "grep 'tls yes' /etc/drbd.d/web.res");
     }
-    succeeds(&lab, "xena", &recover);
+    let allow = "palisade service set web --allow 10.43.70.0/24,10.43.80.0/24";
+    assert!(succeeds(&lab, "xena", &format!("{recover} 2>&1")).contains(allow));
+    succeeds(&lab, "xena", allow);
     succeeds(&lab, "xena", "palisade service move web && palisade backup create web");
     shows(&lab, "zoe", "PGPASSWORD=pw psql -h 10.43.80.100 -U postgres -Atc 'select n from t'", "4711");
     let exported = succeeds(&lab, "zoe", "palisade export");
