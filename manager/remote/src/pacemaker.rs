@@ -43,7 +43,10 @@ impl Pacemaker<'_> {
     pub fn quorate_status(self) -> Result<Status> {
         let status = self.status()?;
         if !status.has_quorum {
-            bail!("{}: the cluster has no quorum or is still starting; see 'crm_mon -1'", self.0.name);
+            bail!(
+                "{}: the cluster has no quorum or is still starting; see 'crm_mon -1', or recover.md if most servers are lost for good",
+                self.0.name
+            );
         }
         Ok(status)
     }

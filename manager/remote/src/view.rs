@@ -240,6 +240,17 @@ impl View {
         edit::has_service_options(self.name(), &self.text)
     }
 
+    /// Whether it has the options of a service that no cluster runs, as after `cluster destroy --local --force`.
+    pub fn is_orphaned_service(&self) -> bool {
+        let site = self.layout.main_site();
+        let mut members =
+            self.facts.iter().filter(|(node, facts)| facts.volume.is_some() && site.member(node).is_some());
+        // An asynchronous replica is never in the cluster, so it cannot tell.
+        self.is_service()
+            && members.next().is_some()
+            && self.facts.iter().all(|(_, facts)| !facts.is_in_cluster)
+    }
+
     /// A replica that has every write and quorum, other than `except`.
     pub fn current_replica(&self, except: &[&str]) -> Result<&str> {
         let name = self.name();

@@ -6,7 +6,7 @@ use crate::servers::{
     Load, NODES, REPLICATION, add_firewall, create_cluster, fails, healthy, interrupt, job_of, kill_at,
     power_on, remove_firewall, servers, shell, shows, some_servers, succeeds,
 };
-use palisade_ocf_tests::{Lab, Turn};
+use palisade_ocf_tests::{Lab, Turn, staged};
 
 /// Without keepalives, a query whose server loses power waits for two hours.
 const PSQL: &str =
@@ -137,6 +137,38 @@ fn a_replacement_does_not_succeed_without_quorum() {
     succeeds(&lab, "alice", "palisade drbdadm primary --force web");
     succeeds(&lab, "alice", replace);
     assert_eq!(succeeds(&lab, "alice", "head -c 4 /dev/drbd100"), "kept");
+}
+
+/// The steps of docs/recover.md.
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_service_returns_after_two_of_its_three_servers_are_lost() {
+    let _turn = Turn::take().unwrap();
+    let lab = Lab::servers_with(5, &staged().unwrap(), &["--names", "alice,bob,charlie,dave,erin"]).unwrap();
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
+    let service = "palisade service create db --postgresql --ip 10.43.70.100/24";
+    succeeds(&lab, "alice", &format!("{service} --size 200M --on alice,bob && palisade service move db bob"));
+    let sql = "alter user postgres password 'secret'; create table t as select 4711 as n";
+    succeeds(&lab, "bob", &format!("runuser -u postgres -- psql -h /run/postgresql_db -c \"{sql}\""));
+    lab.order("kill", &["bob", "charlie"]).unwrap();
+    shows(&lab, "alice", "palisade explain db", "recover.md");
+    shows(&lab, "alice", "palisade service show db", "10.43.70.100");
+    fails(&lab, "alice", "palisade node replace bob dave", &["recover.md"]);
+
+    succeeds(&lab, "alice", "palisade cluster destroy palisade --local --force --yes");
+    succeeds(&lab, "alice", "palisade manager recover --yes");
+    fails(&lab, "alice", "palisade service delete db", &["may be using it"]);
+    let force = "palisade drbdadm adjust db && palisade drbdadm primary --force db";
+    succeeds(&lab, "alice", force);
+    fails(&lab, "alice", "palisade node replace bob dave", &["first run 'palisade service delete db'"]);
+    fails(&lab, "alice", "palisade service delete db --delete-volume db", &["omit --delete-volume"]);
+    succeeds(&lab, "alice", "palisade service delete db");
+    succeeds(&lab, "alice", "palisade node replace bob dave && palisade node replace charlie erin");
+    succeeds(&lab, "alice", "palisade drbdadm secondary db");
+    create_cluster(&lab, ["alice", "dave", "erin"]);
+    succeeds(&lab, "alice", &format!("{service} && palisade service move db dave"));
+    shows(&lab, "erin", &format!("{PSQL} 'select n from t'"), "4711");
+    assert_eq!(healthy(&lab, "erin")["volumes"][0]["guaranteed"], true);
 }
 
 #[test]

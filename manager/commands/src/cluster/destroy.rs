@@ -35,7 +35,7 @@ pub struct Args {
     /// Remove it only from this node, as on a removed node that no other node can reach
     #[arg(long)]
     local: bool,
-    /// With --local: even if this node's stale copy of the configuration has resources
+    /// With --local, on a node without quorum: even if its copy of the configuration has resources
     #[arg(long, requires = "local")]
     force: bool,
 }
@@ -76,7 +76,7 @@ pub fn run(args: &Args) -> Result<()> {
     let is_stale = args.force && !is_quorate();
     if !resources.is_empty() && !is_stale {
         bail!(
-            "the cluster still has resources ({}); remove them first, with 'palisade service delete', pcs or crmsh. On a node that was removed, use --local --force",
+            "the cluster still has resources ({}); remove them first, with 'palisade service delete', pcs or crmsh. On a node that was removed, or that has lost the others for good, use --local --force",
             listed(resources)
         );
     }

@@ -1,6 +1,7 @@
 //! `palisade service delete`.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -10,7 +11,7 @@ use palisade_node::message::{Facts, Task};
 use palisade_node::service::constraints::{check_unshared, constraints};
 use palisade_node::service::in_cluster::{self, Service};
 use palisade_node::service::{self as local, Intent, settings};
-use palisade_node::state;
+use palisade_node::{inventory, state};
 use palisade_os::Deadline;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{self, Absent, Node, Nodes, is_unsupported};
@@ -21,7 +22,7 @@ use palisade_remote::service::sessions::everywhere;
 use palisade_remote::view::{self, View};
 use palisade_remote::{catalog, dry_run};
 use palisade_ui::{Errors, notice, outln};
-use palisade_volume::config::edit::Edit;
+use palisade_volume::config::edit::{Edit, has_service_options};
 use palisade_volume::config::layout::check_name;
 
 use crate::volume;
@@ -47,8 +48,17 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("the volume of this service is '{name}', not '{typed}'; nothing was removed");
     }
     let pacemaker = Pacemaker(&local);
-    let cib = pacemaker.cib()?;
+    let cib = pacemaker.cib();
     let begun: Option<Intent> = local.request(&Task::Service(local::Task::ReadIntent(name.clone())))?;
+    let is_known = cib.as_ref().is_ok_and(|cib| Service::find(cib, name).is_ok());
+    let can_resume = begun.is_some() && cib.is_ok();
+    if !is_known
+        && !can_resume
+        && let Some(view) = orphan(name)?
+    {
+        return release(args, &view);
+    }
+    let cib = cib?;
     let (is_loaded, is_guest, members) = match (Service::find(&cib, name), begun) {
         (Ok(service), _) => (true, service.kind == "kvm", service.nodes),
         (Err(_), Some(begun)) => (false, begun.is_guest, begun.nodes),
@@ -98,18 +108,13 @@ pub fn run(args: &Args) -> Result<()> {
         }
         delete_volume(&nodes, name)?;
     } else {
-        if let Some(view) = view.filter(View::is_service) {
-            let update = view.update(vec![Edit::RemoveServiceOptions])?;
-            view.postpone(&format!("delete the service {name}"), Action::Update(update))?;
-        }
-        everywhere(&nodes, local::Task::TakeBack(name.clone()))?;
-        wait_available(&nodes, name);
+        take_back(&nodes, name, view.as_ref())?;
     }
     everywhere(&nodes, local::Task::RemoveIntent(name.clone()))?;
     match args.delete_volume {
         Some(_) => outln!("{name}: deleted with its volume"),
         None => {
-            outln!("{name}: deleted; its data is kept. 'palisade volume delete {name}' removes that too");
+            report_kept(name);
             if !settings::Settings::of(&cib, name).is_empty() {
                 notice(
                     "its settings, such as --allow and TLS, are not kept; pass them again to a new service on this volume",
@@ -118,6 +123,43 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The locked volume, if its service has lost its cluster.
+fn orphan(name: &str) -> Result<Option<View>> {
+    if !fs::read_to_string(inventory::file_of(name)).is_ok_and(|text| has_service_options(name, &text)) {
+        return Ok(None);
+    }
+    Ok(Some(View::lock(name, &[], &format!("service delete {name}"))?).filter(View::is_orphaned_service))
+}
+
+/// Turns the volume of a service that has lost its cluster into a plain one.
+fn release(Args { name, delete_volume }: &Args, view: &View) -> Result<()> {
+    if delete_volume.is_some() {
+        bail!("no cluster runs '{name}'; omit --delete-volume, and then run 'palisade volume delete {name}'");
+    }
+    view.check_may_destroy()?;
+    dry_run::stop(|| [format!("{name}: would no longer belong to a service; its data would be kept")])?;
+    view.claim()?;
+    take_back(&view.nodes, name, Some(view))?;
+    everywhere(&view.nodes, local::Task::RemoveIntent(name.clone()))?;
+    report_kept(name);
+    Ok(())
+}
+
+/// Has systemd start the volume again, without the options of the service. `view` is for the nodes that are down.
+fn take_back(nodes: &Nodes, name: &str, view: Option<&View>) -> Result<()> {
+    if let Some(view) = view.filter(|view| view.is_service()) {
+        let update = view.update(vec![Edit::RemoveServiceOptions])?;
+        view.postpone(&format!("delete the service {name}"), Action::Update(update))?;
+    }
+    everywhere(nodes, local::Task::TakeBack(name.to_owned()))?;
+    wait_available(nodes, name);
+    Ok(())
+}
+
+fn report_kept(name: &str) {
+    outln!("{name}: deleted; its data is kept. 'palisade volume delete {name}' removes that too");
 }
 
 /// Pacemaker has stopped the volume, so its nodes have to connect again. If they do not, `palisade status` says why.

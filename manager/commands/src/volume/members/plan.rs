@@ -97,6 +97,12 @@ pub(super) enum Start {
 impl Plan {
     pub fn new(mut view: View, request: &Request) -> Result<Self> {
         view.check_may_change()?;
+        if view.is_orphaned_service() {
+            bail!(
+                "'{0}' belongs to a service that no cluster runs; first run 'palisade service delete {0}', which keeps the data",
+                view.name()
+            );
+        }
         // A command whose new node is in sync may be waiting for this very change: see `votes`.
         if let Some(leaver) = request.leaver.as_ref().filter(|host| !view.nodes.has(host)) {
             for (_, facts) in &mut view.facts {
