@@ -37,7 +37,8 @@ pub fn interrupted() -> Vec<Interrupted> {
         intent::abandoned(recover::unfinished, String::as_str).into_iter().map(|name| Interrupted {
             what: "'palisade backup recover'",
             remedy: vec![format!(
-                "palisade backup recover {name}   # on this node, with the same options as before"
+                "palisade backup recover {name}   # on {}, with the same options as before",
+                palisade_os::hostname()
             )],
             name,
         });

@@ -108,7 +108,8 @@ fn client<'s>(
     let client = Client { endpoint, kind: (service.endpoint() == Some(endpoint)).then_some(&service.kind) };
     ensure!(
         client.answers_within(FIRST_ANSWER_TIMEOUT),
-        "{endpoint} does not answer this node; run the drill on one that the service and the firewall allow"
+        "{endpoint} does not answer this node; if the service has another port, use --connect, and otherwise run the drill \
+         on a node that the service and the firewall allow"
     );
     Ok(Some(client))
 }
