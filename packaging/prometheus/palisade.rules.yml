@@ -104,6 +104,20 @@ groups:
         annotations:
           summary: "{{ $labels.about }} holds up the boot of {{ $labels.instance }}, or does not start at boot"
           description: "Run 'palisade doctor' on that node for the cause and the fix."
+      - alert: PalisadeService
+        expr: palisade_doctor_finding{area=~"service|space|export"} == 1
+        for: 6m
+        labels: {severity: '{{ if eq $labels.result "error" }}critical{{ else }}warning{{ end }}'}
+        annotations:
+          summary: "{{ $labels.about }} is unavailable or at risk ({{ $labels.area }}), as seen on {{ $labels.instance }}"
+          description: "Run 'palisade doctor' on that node for the cause and the fix."
+      - alert: PalisadeCluster
+        expr: palisade_doctor_finding{area=~"cluster|fencing"} == 1
+        for: 6m
+        labels: {severity: warning}
+        annotations:
+          summary: "A failover could fail ({{ $labels.area }}), as seen on {{ $labels.instance }}"
+          description: "Run 'palisade doctor' on that node for the cause and the fix."
       - alert: PalisadeBackupOverdue
         expr: time() > palisade_backup_deadline_timestamp_seconds
         for: 5m
@@ -122,7 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "'palisade doctor' has not finished on {{ $labels.instance }} for 30 minutes"
-          description: "The alerts for pools, network and boot are out of date. See 'systemctl status palisade-doctor'."
+          description: "The alerts for services, pools, network and boot are out of date. See 'systemctl status palisade-doctor'."
       - alert: PalisadeMetricsGone
         expr: up{job=~".*(palisade|drbd).*"} == 0
         for: 5m

@@ -115,7 +115,23 @@ tests:
       - {series: 'palisade_doctor_finding{instance="alice", area="pool", result="error", about="pool fast"}', values: 1x60}
       - {series: 'palisade_doctor_finding{instance="alice", area="mtu", result="error", about="bob"}', values: 1x60}
       - {series: 'palisade_doctor_finding{instance="alice", area="boot", result="warning", about="web"}', values: 1x60}
+      - {series: 'palisade_doctor_finding{instance="alice", area="service", result="error", about="db"}', values: 1x60}
+      - {series: 'palisade_doctor_finding{instance="alice", area="cluster", result="warning", about="Pacemaker"}', values: 1x60}
     alert_rule_test:
+      - eval_time: 1h
+        alertname: PalisadeService
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: alice, area: service, result: error, about: db}
+            exp_annotations:
+              summary: db is unavailable or at risk (service), as seen on alice
+              description: Run 'palisade doctor' on that node for the cause and the fix.
+      - eval_time: 1h
+        alertname: PalisadeCluster
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: alice, area: cluster, result: warning, about: Pacemaker}
+            exp_annotations:
+              summary: A failover could fail (cluster), as seen on alice
+              description: Run 'palisade doctor' on that node for the cause and the fix.
       - eval_time: 1h
         alertname: PalisadeDiskHung
         exp_alerts:
@@ -150,7 +166,7 @@ tests:
           - exp_labels: {severity: warning, instance: alice}
             exp_annotations:
               summary: "'palisade doctor' has not finished on alice for 30 minutes"
-              description: The alerts for pools, network and boot are out of date. See 'systemctl status palisade-doctor'.
+              description: The alerts for services, pools, network and boot are out of date. See 'systemctl status palisade-doctor'.
   - name: backups
     interval: 1m
     input_series:

@@ -235,8 +235,8 @@ fn services(status: &Cluster, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, 
         // What `add_causes` cannot find on this host.
         let unknown_here = of_volume.filter(|one| {
             let short = &*one.problem.short;
-            let is_of_service =
-                [space::FULL, space::ALMOST_FULL].contains(&short) || host::services::ALL.contains(&short);
+            let is_of_service = [space::FULL, space::ALMOST_FULL, host::databases::OUTSIDE].contains(&short)
+                || host::services::ALL.contains(&short);
             short == host::services::CANNOT_RESTART || is_of_service && !is_local(&one.node)
         });
         let causes = of_nodes
@@ -261,7 +261,7 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
         exports::problems(views),
         host::services::problems(),
         space::of_volumes(&states),
-        schedules::of_snapshots(),
+        schedules::of_timers(),
         schedules::of_backups(&states),
         files::lost(&entries, views),
         host::policies::problems(&entries, views),

@@ -14,6 +14,8 @@ use super::configuration::Setup;
 use super::report::Finding;
 use crate::host;
 use crate::problem::Problem;
+use crate::status::service::Row;
+use crate::status::{self, Health};
 
 /// Where agents are, if `OCF_ROOT` does not name another place.
 const OCF_ROOT: &str = "/usr/lib/ocf";
@@ -26,7 +28,12 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
     let unfinished = host::cib().filter(|_| !Conf::member_names().is_empty());
     let unfinished = unfinished.as_ref().and_then(host::pacemaker::unfinished_cluster);
     findings.extend(unfinished.map(|problem| Finding::warning("cluster", "", problem.text)));
-    findings.extend(daemons().into_iter().map(|problem| Finding::of("cluster", problem)));
+    if !Conf::member_names().is_empty() {
+        match daemons() {
+            stopped if stopped.is_empty() => findings.extend(unavailable_services()),
+            stopped => findings.extend(stopped.into_iter().map(|problem| Finding::of("cluster", problem))),
+        }
+    }
     let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
     let views: Vec<&HostView> = setup.views.iter().filter(needs_engine).collect();
     if views.is_empty() {
@@ -45,9 +52,6 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
 
 /// Those that a node of a cluster needs, and that are stopped or suspended.
 fn daemons() -> Vec<Problem> {
-    if Conf::member_names().is_empty() {
-        return Vec::new();
-    }
     if let Some(stopped) = host::pacemaker::stopped() {
         return vec![stopped];
     }
@@ -56,6 +60,15 @@ fn daemons() -> Vec<Problem> {
     });
     let sentinel = needs_sentinel.then(host::pacemaker::missing_sentinel).flatten();
     sentinel.into_iter().chain(host::pacemaker::suspended_daemon()).collect()
+}
+
+/// Asks Pacemaker, and so would wait for a daemon that is suspended.
+fn unavailable_services() -> impl Iterator<Item = Finding> {
+    let services = status::local::cluster().into_iter().flat_map(|cluster| cluster.services);
+    services.filter(|service| service.health() == Health::Critical).map(|Row { name, state, .. }| {
+        Finding::error("service", &name, format!("the service is unavailable, in the state '{state}'."))
+            .remedy(format!("palisade explain {name}"))
+    })
 }
 
 fn watchdog_wait() -> Option<Finding> {

@@ -18,7 +18,7 @@ pub fn look(
 ) {
     findings.extend(interrupted::interrupted_commands().into_iter().map(finding));
     findings.extend(
-        host::schedules::of_snapshots()
+        host::schedules::of_timers()
             .into_iter()
             .chain(host::schedules::of_backups(&Vec::from_iter(running)))
             .map(finding),

@@ -50,8 +50,8 @@ pub fn difference<'r>(
     ))
 }
 
-/// Of the snapshot schedules of this node.
-pub fn of_snapshots() -> Vec<Problem> {
+/// The snapshots of this node that have failed, and its timers that are stopped.
+pub fn of_timers() -> Vec<Problem> {
     let failed = |(name, why): (String, String)| {
         let text = format!("The scheduled snapshot has failed, and is retried every minute: {why}.");
         problem(
@@ -62,12 +62,17 @@ pub fn of_snapshots() -> Vec<Problem> {
             vec!["palisade snapshots run".to_owned()],
         )
     };
-    let stopped = |name: String| {
-        let text = format!("This node takes no scheduled snapshots, because {} is stopped.", schedule::TIMER);
-        let remedy = vec![format!("systemctl enable --now {}", schedule::TIMER)];
-        problem(Level::Weak, &name, "snapshot timer is stopped", text, remedy)
-    };
-    schedule::failures().into_iter().map(failed).chain(schedule::stopped().into_iter().map(stopped)).collect()
+    let mut problems = Vec::from_iter(schedule::failures().into_iter().map(failed));
+    for (what, timer, names) in
+        [("snapshot", schedule::TIMER, schedule::stopped()), ("backup", settings::TIMER, settings::stopped())]
+    {
+        problems.extend(names.iter().map(|name| {
+            let text = format!("This node takes no scheduled {what}s, because {timer} is stopped.");
+            let remedy = vec![format!("systemctl enable --now {timer}")];
+            problem(Level::Weak, name, &format!("{what} timer is stopped"), text, remedy)
+        }));
+    }
+    problems
 }
 
 /// As far as this node knows.

@@ -1,5 +1,6 @@
 //! File systems that are full, read-only or shut down: those on the volumes, and those with the state of the node.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use nix::errno::Errno;
@@ -11,6 +12,7 @@ use palisade_node::service::in_cluster::Service;
 use palisade_os::human;
 use palisade_os::mounts::{self, Mount};
 
+use super::databases;
 use crate::problem::{Level, Problem, problem};
 
 pub const FULL: &str = "file system is full; see 'palisade volume grow'";
@@ -49,15 +51,23 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
     };
     let primaries = running.iter().filter(|state| state.role == Role::Primary);
     let devices = primaries.flat_map(|state| state.devices.iter().map(move |device| (state, device.minor)));
-    let of_device = |(state, minor): (&&ResourceStatus, u32)| {
+    let devices =
+        Vec::from_iter(devices.map(|(state, minor)| (state, PathBuf::from(format!("/dev/drbd{minor}")))));
+    let numbers =
+        Vec::from_iter(devices.iter().filter_map(|(_, device)| Some(device.metadata().ok()?.rdev())));
+    let mut problems = Vec::new();
+    for (state, device) in &devices {
         let name = &state.name;
-        let device = PathBuf::from(format!("/dev/drbd{minor}"));
-        match filesystem::dead_mount(&device, || state.suspended()) {
-            Some(at) => Some(dead(name, at)),
-            None => of(name, filesystem::mounts(&device).ok()?.into_iter().next()?),
+        if let Some(at) = filesystem::dead_mount(device, || state.suspended()) {
+            problems.push(dead(name, at));
+        } else if let Some(mount) = filesystem::mounts(device).into_iter().flatten().next() {
+            if !state.suspended() {
+                problems.extend(databases::outside(name, &mount.mount_point, &numbers));
+            }
+            problems.extend(of(name, mount));
         }
-    };
-    devices.filter_map(of_device).collect()
+    }
+    problems
 }
 
 /// One problem at most, because the directories usually share a file system.

@@ -279,7 +279,7 @@ pub fn report(timeout: Duration) -> Report {
         devices::problems(&running),
         exports::problems(&views),
         links::flapping(&running),
-        schedules::of_snapshots(),
+        schedules::of_timers(),
         records::problems(),
         host::services::problems(),
         space::of_volumes(&running),
@@ -421,7 +421,7 @@ fn fencing(deadline: Deadline) -> Option<Rehearsal> {
     Some(Rehearsal::run(&Conf::installed().ok()?, deadline))
 }
 
-fn cluster() -> Option<Cluster> {
+pub(crate) fn cluster() -> Option<Cluster> {
     let text = Call::new(Tool::Cibadmin, &["--query"]).run().ok()?;
     let (cib, status) = (Cib::parse(&text).ok()?, readiness::status_of(&text)?);
     let services: Vec<Row> =

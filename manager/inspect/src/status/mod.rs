@@ -184,12 +184,7 @@ impl Status {
             .collect();
         let pending = pending(&reports);
         let obstacle = cluster.and_then(|cluster| cluster.obstacle.clone());
-        let of_services = services.iter().map(|service| match &*service.state {
-            "running" if !service.failed.is_empty() || !service.unavailable.is_empty() => Health::Warning,
-            "running" | "stopped" => Health::Ok,
-            "starting" | "stopping" => Health::Warning,
-            _ => Health::Critical,
-        });
+        let of_services = services.iter().map(Row::health);
         // What waits for a node that was removed is only a precaution.
         let is_due = |change: &Waiting| change.error.is_some() || answers.contains_key(&change.node);
         let all = nodes

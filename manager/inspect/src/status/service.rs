@@ -8,6 +8,8 @@ use palisade_node::service::in_cluster::Service;
 use palisade_pacemaker::status::Status;
 use serde::{Deserialize, Serialize};
 
+use super::Health;
+
 /// A service and its state, also for `palisade status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Row {
@@ -25,6 +27,17 @@ pub struct Row {
     /// The replicas on which its last start failed, each with the reason.
     #[serde(default, rename = "failed-starts")]
     pub failed_starts: BTreeMap<String, String>,
+}
+
+impl Row {
+    pub fn health(&self) -> Health {
+        match &*self.state {
+            "running" if !self.failed.is_empty() || !self.unavailable.is_empty() => Health::Warning,
+            "running" | "stopped" => Health::Ok,
+            "starting" | "stopping" => Health::Warning,
+            _ => Health::Critical,
+        }
+    }
 }
 
 pub fn row(service: Service, status: &Status) -> Row {

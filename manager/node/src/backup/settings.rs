@@ -17,7 +17,7 @@ use crate::schedule::{self, Rules};
 
 const SETTINGS: Store = Store("/var/lib/palisade/backups/settings");
 
-const TIMER: &str = "palisade-backups.timer";
+pub const TIMER: &str = "palisade-backups.timer";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
@@ -86,6 +86,13 @@ pub fn read(name: &str) -> Result<Option<Settings>> {
 
 pub fn all() -> Vec<Settings> {
     SETTINGS.all()
+}
+
+/// The volumes whose schedule does not run on this node, because the timer is stopped.
+pub fn stopped() -> Vec<String> {
+    let host = palisade_os::hostname();
+    let due = all().into_iter().filter(|settings| settings.schedule.is_some() && settings.is_on(&host));
+    schedule::stopped(TIMER, due.map(|settings| settings.volume).collect())
 }
 
 /// The settings of a volume, if `repository` is its configured one.

@@ -123,6 +123,12 @@ pub fn switch_timer(timer: &str, command: &str, is_needed: bool) -> Result<Optio
     tool::run("systemctl", &[job, "--no-block", timer]).map(|_| None)
 }
 
+/// Returns these volumes if the timer of their schedules is stopped, and otherwise none.
+pub fn stopped(timer: &str, volumes: Vec<String>) -> Vec<String> {
+    let is_stopped = !volumes.is_empty() && tool::has_units() && !tool::unit_is("is-active", timer);
+    if is_stopped { volumes } else { Vec::new() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,8 @@ use palisade_volume::storage::snapshots::Snapshot;
 use palisade_volume::store::{Damaged, Store};
 use serde::{Deserialize, Serialize};
 
+use crate::schedule;
 use crate::schedule::retention::Kept;
-use crate::{schedule, tool};
 
 pub const SCHEDULES: Store = Store("/var/lib/palisade/schedules");
 
@@ -51,9 +51,7 @@ pub fn failures() -> Vec<(String, String)> {
 
 /// The volumes whose schedule does not run on this node, because the timer is stopped.
 pub fn stopped() -> Vec<String> {
-    let names = SCHEDULES.names();
-    let is_stopped = !names.is_empty() && tool::has_units() && !tool::unit_is("is-active", TIMER);
-    if is_stopped { names } else { Vec::new() }
+    schedule::stopped(TIMER, SCHEDULES.names())
 }
 
 pub fn read(name: &str) -> Result<Option<Schedule>> {

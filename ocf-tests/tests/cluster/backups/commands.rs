@@ -121,6 +121,7 @@ fn schedule_and_forget(lab: &Lab, first: &str) {
             "systemctl is-enabled palisade-backups.timer && systemctl stop palisade-backups.timer",
         );
     }
+    shows(lab, "bob", "palisade explain web", "palisade-backups.timer is stopped");
     until("a scheduled backup", || {
         // systemd limits how often a unit starts.
         succeeds(lab, "bob", "systemctl reset-failed; systemctl start palisade-backups.service");

@@ -3,7 +3,7 @@
 use palisade_ocf_tests::Turn;
 
 use super::{NEW, assert_nothing_is_left, cluster, define_guest, on_replicas};
-use crate::servers::{fails, interrupt, plans, shows, succeeds};
+use crate::servers::{fails, healthy, interrupt, plans, shell, shows, succeeds};
 
 #[test]
 fn a_database_is_converted_while_it_runs_and_then_follows_the_link() {
@@ -47,6 +47,37 @@ fn a_database_is_converted_while_it_runs_and_then_follows_the_link() {
     assert_eq!(succeeds(&lab, "bob", pid), before);
     succeeds(&lab, "alice", "crm configure delete mine && palisade service delete db --delete-volume db");
     assert_nothing_is_left(&lab);
+}
+
+#[test]
+fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    succeeds(&lab, "alice", &format!("palisade service create db --postgresql {NEW} --ip 10.43.70.100"));
+    succeeds(&lab, "alice", "palisade service move db alice && install -do postgres /srv/db/in /var/lib/out");
+    let sql = |statement: &str| {
+        succeeds(
+            &lab,
+            "alice",
+            &format!("runuser -u postgres -- psql -h /run/postgresql_db -c \"{statement}\""),
+        )
+    };
+    sql("create tablespace inside location '/srv/db/in'");
+    healthy(&lab, "bob");
+    sql("create tablespace outside location '/var/lib/out'");
+    shows(&lab, "bob", "palisade status | grep ^WARNING", "data outside the volume");
+    shows(&lab, "bob", "palisade explain db", "points to /var/lib/out");
+    sql("drop tablespace outside");
+    healthy(&lab, "bob");
+
+    let finding = "palisade doctor --no-ssh --record >/dev/null; palisade monitor metrics --once | grep 'area=\"service\"'";
+    assert_eq!(shell(&lab, "charlie", finding).out, "");
+    succeeds(
+        &lab,
+        "alice",
+        "cd /srv/db/postgresql && echo broken >>postgresql.conf && kill -9 $(head -1 postmaster.pid)",
+    );
+    shows(&lab, "charlie", finding, "result=\"error\"");
 }
 
 #[test]
