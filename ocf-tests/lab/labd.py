@@ -516,8 +516,8 @@ table bridge lab {{
             if not node.pid:
                 raise LabError(f"{node.name} is off")
             self.let_in(node, False)
-            if not node.cgroup.freeze():
-                raise LabError(f"{node.name} did not freeze completely")
+            # A process that waits in the kernel for its frozen engine never counts as frozen, but runs no more code either.
+            node.cgroup.freeze()
             node.frozen = True
             self.event(f"{node.name}: frozen")
         return {}

@@ -17,7 +17,7 @@ from clients import Clients
 from cluster import Cluster
 from fusefile import Mode
 from history import History, Kind, StateChange
-from support import HarnessError, wait_until
+from support import wait_until
 from timeline import STOPPED
 
 
@@ -89,9 +89,7 @@ class Nodes:
                 return False
             self._nodes[name].frozen = True
             self._cluster.log(f"freeze {name}")
-            # The lab reports an error for a client that waits in the kernel for its frozen engine.
-            with contextlib.suppress(HarnessError):
-                self._cluster.ask_lab("freeze", nodes=[name])
+            self._cluster.ask_lab("freeze", nodes=[name])
             return True
 
     def thaw(self, name: str) -> None:
