@@ -44,7 +44,7 @@ impl Pacemaker<'_> {
         let status = self.status()?;
         if !status.has_quorum {
             bail!(
-                "{}: the cluster has no quorum or is still starting; see 'crm_mon -1', or recover.md if most servers are lost for good",
+                "{}: the cluster has no quorum or is still starting; see 'crm_mon -1', or nodes-reference.md if most servers are lost for good",
                 self.0.name
             );
         }

@@ -139,7 +139,7 @@ fn a_replacement_does_not_succeed_without_quorum() {
     assert_eq!(succeeds(&lab, "alice", "head -c 4 /dev/drbd100"), "kept");
 }
 
-/// The steps of docs/recover.md.
+/// The steps of docs/nodes-reference.md.
 #[test]
 #[ignore = "minutes: part of ocf-tests/soak"]
 fn a_service_returns_after_two_of_its_three_servers_are_lost() {
@@ -151,9 +151,9 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     let sql = "alter user postgres password 'secret'; create table t as select 4711 as n";
     succeeds(&lab, "bob", &format!("runuser -u postgres -- psql -h /run/postgresql_db -c \"{sql}\""));
     lab.order("kill", &["bob", "charlie"]).unwrap();
-    shows(&lab, "alice", "palisade explain db", "recover.md");
+    shows(&lab, "alice", "palisade explain db", "nodes-reference.md");
     shows(&lab, "alice", "palisade service show db", "10.43.70.100");
-    fails(&lab, "alice", "palisade node replace bob dave", &["recover.md"]);
+    fails(&lab, "alice", "palisade node replace bob dave", &["nodes-reference.md"]);
 
     succeeds(&lab, "alice", "palisade cluster destroy palisade --local --force --yes");
     succeeds(&lab, "alice", "palisade manager recover --yes");

@@ -75,8 +75,12 @@ pub fn run(args: &Args) -> Result<()> {
     // The copy on a node that was removed is stale.
     let is_stale = args.force && !is_quorate();
     if !resources.is_empty() && !is_stale {
+        let hint = match args.force {
+            true => "--force has no effect while this node has quorum",
+            false => "On a node that was removed, or that has lost the others for good, use --local --force",
+        };
         bail!(
-            "the cluster still has resources ({}); remove them first, with 'palisade service delete', pcs or crmsh. On a node that was removed, or that has lost the others for good, use --local --force",
+            "the cluster still has resources ({}); remove them first, with 'palisade service delete', pcs or crmsh. {hint}",
             listed(resources)
         );
     }

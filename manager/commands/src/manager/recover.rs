@@ -31,7 +31,9 @@ pub fn run(args: &Args) -> Result<()> {
     );
     if (args.yes || !group.writable) && manager::send(&call::recover())? {
         outln!("The managers continue in a new epoch.");
-        notice("Use 'palisade node replace' or 'palisade node remove' for each lost node.");
+        notice(
+            "Use 'palisade node replace' for each lost node, or 'palisade node remove' if its volumes keep a majority without it.",
+        );
     } else {
         outln!("The record is writable; there is nothing to recover.");
     }

@@ -158,7 +158,7 @@ pub fn isolation() -> Option<String> {
     (!absent.is_empty() && absent.len() * 2 >= conf.node_names().len()).then(|| {
         format!(
             "Corosync cannot reach {}. If it runs there, check that UDP port 5405, and the next one for each \
-             further link, is open both ways. If those servers are lost for good, see recover.md.",
+             further link, is open both ways. If those servers are lost for good, see nodes-reference.md.",
             listed(&absent)
         )
     })
