@@ -235,7 +235,7 @@ fn services(status: &Cluster, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, 
         // What `add_causes` cannot find on this host.
         let unknown_here = of_volume.filter(|one| {
             let short = &*one.problem.short;
-            let is_of_service = [space::FULL, space::ALMOST_FULL, host::databases::OUTSIDE].contains(&short)
+            let is_of_service = [space::FULL, space::ALMOST_FULL, space::OUTSIDE].contains(&short)
                 || host::services::ALL.contains(&short);
             short == host::services::CANNOT_RESTART || is_of_service && !is_local(&one.node)
         });

@@ -26,6 +26,7 @@ use palisade_volume::storage::{self, Disk};
 
 use crate::cluster::corosync::Conf;
 use crate::message::{COMPATIBLE_VERSION, DiskRequest, Facts, PlannedDisk, for_wire};
+use crate::service::outside;
 use crate::{cib, filesystem, intent, tool};
 
 pub const NOT_INCLUDED: &str =
@@ -92,7 +93,11 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         networks: networks(),
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
-        dead_mount: device.and_then(|device| filesystem::dead_mount(&device, || !serves_io(name))),
+        dead_mount: device.as_ref().and_then(|device| filesystem::dead_mount(device, || !serves_io(name))),
+        data_outside: device.and_then(|device| {
+            let mount = filesystem::mounts(&device).ok()?.into_iter().next()?;
+            serves_io(name).then(|| outside::find(&mount.mount_point))?
+        }),
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),

@@ -471,6 +471,9 @@ pub struct Facts {
     /// Where the volume has a file system that has shut down after an error.
     #[serde(default)]
     pub dead_mount: Option<PathBuf>,
+    /// See [`crate::service::outside::find`].
+    #[serde(default)]
+    pub data_outside: Option<String>,
     /// The size of [`DiskRequest::former`], if it still has metadata and no resource uses it.
     #[serde(default)]
     pub former_disk_bytes: Option<u64>,

@@ -53,6 +53,9 @@ fn stop_writes(View { nodes, layout, facts, .. }: &View, label: &str) -> Result<
             at.display()
         ));
     }
+    for (node, why) in facts.iter().filter_map(|(node, facts)| Some((node, facts.data_outside.as_ref()?))) {
+        notice(&format!("warning: {node}: {why}, so this copy lacks that data"));
+    }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
     nodes.chosen::<()>(is_active, &Task::Freeze { name: name.clone(), label: label.to_owned() })?;
     nodes.each::<()>(|_| Some(Task::Suspend { name: name.clone() }))?;

@@ -234,6 +234,7 @@ mod tests {
             common: BTreeSet::new(),
             is_disk_missing: false,
             dead_mount: None,
+            data_outside: None,
             former_disk_bytes: None,
             unfinished: None,
             restore: None,

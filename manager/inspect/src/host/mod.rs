@@ -6,7 +6,6 @@
 //! | [`pools`] | a pool that is full, or soon will be; a missing backing disk |
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
 //! | [`services`] | a certificate that expires; a unit that starts without Pacemaker |
-//! | [`databases`] | a tablespace or a table outside the volume |
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`files`] | a resource file that differs between nodes |
@@ -16,11 +15,10 @@
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
 //! | [`records`] | a stored record that cannot be read |
-//! | [`space`] | a file system that is full, read-only or shut down |
+//! | [`space`] | a file system that is full, read-only or shut down; data of a database outside its volume |
 //! | [`schedules`] | a snapshot or a backup that has failed, or is overdue; a damaged disk that a backup has found |
 
 pub(crate) mod boot;
-pub(crate) mod databases;
 pub(crate) mod devices;
 pub(crate) mod exports;
 pub(crate) mod files;

@@ -1,7 +1,7 @@
 //! File systems that are full, read-only or shut down: those on the volumes, and those with the state of the node.
+//! Also the parts of a database that are not on its volume.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
@@ -9,16 +9,17 @@ use palisade_control::{ResourceStatus, Role};
 use palisade_node::example::shell_word;
 use palisade_node::filesystem::{self, FULL_BYTES, usage};
 use palisade_node::service::in_cluster::Service;
+use palisade_node::service::outside;
 use palisade_os::human;
 use palisade_os::mounts::{self, Mount};
 
-use super::databases;
 use crate::problem::{Level, Problem, problem};
 
 pub const FULL: &str = "file system is full; see 'palisade volume grow'";
 pub const READ_ONLY: &str = "file system is read-only";
 pub const SHUT_DOWN: &str = "file system has shut down";
 pub const ALMOST_FULL: &str = "file system is almost full; see 'palisade volume grow'";
+pub const OUTSIDE: &str = "data outside the volume";
 const WARNING_PERCENT: u64 = 95;
 const STATE_DIRECTORIES: [&str; 2] = ["/var/lib/palisade", "/var/lib/pacemaker"];
 
@@ -51,23 +52,26 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
     };
     let primaries = running.iter().filter(|state| state.role == Role::Primary);
     let devices = primaries.flat_map(|state| state.devices.iter().map(move |device| (state, device.minor)));
-    let devices =
-        Vec::from_iter(devices.map(|(state, minor)| (state, PathBuf::from(format!("/dev/drbd{minor}")))));
-    let numbers =
-        Vec::from_iter(devices.iter().filter_map(|(_, device)| Some(device.metadata().ok()?.rdev())));
     let mut problems = Vec::new();
-    for (state, device) in &devices {
-        let name = &state.name;
-        if let Some(at) = filesystem::dead_mount(device, || state.suspended()) {
+    for (state, minor) in devices {
+        let (name, device) = (&state.name, PathBuf::from(format!("/dev/drbd{minor}")));
+        if let Some(at) = filesystem::dead_mount(&device, || state.suspended()) {
             problems.push(dead(name, at));
-        } else if let Some(mount) = filesystem::mounts(device).into_iter().flatten().next() {
-            if !state.suspended() {
-                problems.extend(databases::outside(name, &mount.mount_point, &numbers));
-            }
+        } else if let Some(mount) = filesystem::mounts(&device).into_iter().flatten().next() {
+            problems.extend((!state.suspended()).then(|| data_outside(name, &mount.mount_point)).flatten());
             problems.extend(of(name, mount));
         }
     }
     problems
+}
+
+fn data_outside(name: &str, root: &Path) -> Option<Problem> {
+    let text = format!(
+        "{}. That data is not replicated or backed up, and a failover leaves it behind. Move it below {}.",
+        outside::find(root)?,
+        root.display()
+    );
+    Some(problem(Level::Weak, name, OUTSIDE, text, Vec::new()))
 }
 
 /// One problem at most, because the directories usually share a file system.

@@ -27,6 +27,7 @@ pub mod logs;
 pub mod migration;
 pub mod native;
 pub mod nfs;
+pub mod outside;
 pub mod owner;
 pub mod pg_hba;
 mod postgresql_conf;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::{self, Kind};
 use super::settings::Settings;
-use super::{container, files, native, owner, postgresql_conf, selinux, tls, vhost};
+use super::{container, files, native, outside, owner, postgresql_conf, selinux, tls, vhost};
 use crate::cib::{self, AGENT_PACKAGES};
 use crate::example::params::Address;
 use crate::example::{self, catalogue};
@@ -80,6 +80,9 @@ pub struct Findings {
     /// The service is a database that runs here, and has no space for the files that it creates at its start.
     #[serde(default)]
     pub is_full: bool,
+    /// The service runs here, and has this [outside its volume](outside::find).
+    #[serde(default)]
+    pub data_outside: Option<String>,
     /// The service runs here, and its configuration on the volume has this error.
     #[serde(default)]
     pub invalid: Option<String>,
@@ -200,6 +203,7 @@ pub fn readiness(question: &Question) -> Findings {
     });
     Findings {
         is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES),
+        data_outside: space.and(mount).and_then(outside::find),
         invalid: space.and(mount).and_then(|at| postgresql_conf::error(&question.name, &found, at)),
         ..found
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_node::message::Task;
 use palisade_node::pacemaker::Tool;
 use palisade_node::service::files::Files;
@@ -65,7 +65,27 @@ pub fn check_ready(nodes: &Nodes, service: &Service, question: &Question) -> Res
 
 /// Fails if a service that stops on one node would not start on the other, or on the same one. Silence is only a warning,
 /// because Pacemaker may still reach that node.
+///
+/// Data that would stay behind is a warning too: the move may be urgent, or may lead back to that data.
 pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
+    if let Some(why) = check_start(question, from, to)?.filter(|_| from != to) {
+        notice(&format!("warning: {from}: {why}, and does not move with '{}'", question.name));
+    }
+    Ok(())
+}
+
+/// The same for a drill, which must not pass if data stays behind.
+pub fn check_failover(question: &Question, from: &str, to: &str) -> Result<()> {
+    match check_start(question, from, to)? {
+        Some(why) => {
+            bail!("{from}: {why}, so a failover would leave that data behind; move it onto the volume")
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the data that the service has outside its volume.
+fn check_start(question: &Question, from: &str, to: &str) -> Result<Option<String>> {
     let (both, mut silent) = Nodes::unlocked(&[from.to_owned(), to.to_owned()].into(), CONNECT_TIMEOUT);
     let answers =
         both.survey::<Findings>(&Task::Service(local::Task::Readiness(question.clone())), &mut silent);
@@ -79,7 +99,7 @@ pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
         reasons.extend(requirements::mismatches(&question.kind, (from, own), (to, theirs)));
     }
     reasons.extend(of(from).and_then(|own| own.check_volume(&question.name).err()));
-    reasons.check()
+    reasons.check().map(|()| of(from).and_then(|own| own.data_outside.clone()))
 }
 
 /// Warns of the allowed networks that a database, which runs on `node`, would still refuse.

@@ -281,6 +281,25 @@ fn keeps_its_data(lab: &Lab, kind: &str, write: (&str, &str), read: &str) {
     assert_nothing_is_left(lab);
 }
 
+#[test]
+#[ignore = "needs MariaDB: part of ocf-tests/soak"]
+fn a_table_of_mariadb_outside_the_volume_is_reported() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    succeeds(&lab, "alice", &format!("palisade service create db --mariadb {NEW} --ip 10.43.70.100"));
+    succeeds(&lab, "alice", "palisade service move db alice && install -do mysql /var/lib/out");
+    let sql = |statement: &str| {
+        succeeds(&lab, "alice", &format!("mariadb --socket /run/mysqld_db/mysqld.sock -e \"{statement}\""))
+    };
+    sql("create database shop");
+    for engine in ["InnoDB", "MyISAM"] {
+        healthy(&lab, "bob");
+        sql(&format!("create table shop.t (n int) engine = {engine} data directory = '/var/lib/out'"));
+        shows(&lab, "bob", "palisade explain db", "points to /var/lib/out");
+        sql("drop table shop.t");
+    }
+}
+
 /// NFS and LIO need a kernel of their own: `ocf-tests/vmlab/test-exports`.
 #[test]
 #[ignore = "minutes: part of ocf-tests/soak"]

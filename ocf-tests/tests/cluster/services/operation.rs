@@ -65,7 +65,14 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     sql("create tablespace inside location '/srv/db/in'");
     healthy(&lab, "bob");
     sql("create tablespace outside location '/var/lib/out'");
-    shows(&lab, "bob", "palisade status | grep ^WARNING", "data outside the volume");
+    shows(&lab, "bob", "palisade status | grep ^WARNING", "not on a volume");
+    fails(&lab, "bob", "palisade service drill db", &["would leave that data behind"]);
+    assert!(
+        succeeds(&lab, "bob", "palisade service move db --dry-run 2>&1").contains("does not move with 'db'")
+    );
+    succeeds(&lab, "alice", "umask 077; echo secret >/root/password");
+    let backup = "palisade backup setup db --repository /root/backups --password-file /root/password --on alice && palisade backup create db 2>&1";
+    assert!(succeeds(&lab, "alice", backup).contains("this copy lacks that data"));
     shows(&lab, "bob", "palisade explain db", "points to /var/lib/out");
     sql("drop tablespace outside");
     healthy(&lab, "bob");

@@ -13,7 +13,7 @@ use palisade_remote::nodes::Node;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::Control;
 use palisade_remote::service::relocation::{choose_target, restart_on};
-use palisade_remote::service::sessions::{check_restart, corosync_ms, lock};
+use palisade_remote::service::sessions::{check_failover, corosync_ms, lock};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::network::Network;
 use serde::Serialize;
@@ -50,8 +50,8 @@ pub fn run(name: &str, standby: Option<&String>, connect: Option<SocketAddr>) ->
     ensure!(cluster::has_fencing(&cib), "the cluster has no fencing, so a real failover would not be safe");
     let to = choose_target(&service, &status, nodes.get(from)?, standby)?;
     let question = service.question(&cib)?;
-    check_restart(&question, from, to)?;
-    check_restart(&question, to, from)?;
+    check_failover(&question, from, to)?;
+    check_failover(&question, to, from)?;
     let (token_ms, consensus_ms) = (corosync_ms(pacemaker, "token")?, corosync_ms(pacemaker, "consensus")?);
     let client = client(connect, &service, &Settings::of(&cib, name))?;
 

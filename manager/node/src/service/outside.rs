@@ -2,39 +2,36 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use palisade_os::{file, mounts};
 
-use crate::problem::{Level, Problem, problem};
-
-pub const OUTSIDE: &str = "data outside the volume";
-
 /// An `.isl` file has one path.
 const LINK_BYTES_MAX: u64 = 4096;
 
-/// Examines the volume that is mounted at `root`. It reads from it, and so hangs while I/O is suspended.
-///
-/// `devices` are the replicated ones of this node: an administrator may have added a second volume to the service.
-pub fn outside(name: &str, root: &Path, devices: &[u64]) -> Option<Problem> {
-    let is_replicated = |path: &Path| {
-        mounts::containing(path).is_some_and(|mount| devices.iter().any(|device| mount.is_on(*device)))
-    };
+/// Describes the first such part on the volume that is mounted at `root`. It reads from it, and so hangs while I/O is suspended.
+pub fn find(root: &Path) -> Option<String> {
     let (link, target) = links(root).find(|(_, target)| !is_replicated(target))?;
-    let text = format!(
-        "{} points to {}, which is not on a volume. That data is not replicated or backed up, and a failover \
-         leaves it behind. Move it below {}.",
-        link.display(),
-        target.display(),
-        root.display()
-    );
-    Some(problem(Level::Weak, name, OUTSIDE, text, Vec::new()))
+    Some(format!("{} points to {}, which is not on a volume", link.display(), target.display()))
+}
+
+/// Any volume counts, because an administrator may have added a second one to the service.
+fn is_replicated(path: &Path) -> bool {
+    let Some(mount) = mounts::containing(path) else { return false };
+    let nodes = fs::read_dir("/dev").into_iter().flatten().flatten();
+    let mut volumes = nodes.filter(|node| node.file_name().as_encoded_bytes().starts_with(b"drbd"));
+    volumes.any(|node| {
+        node.path()
+            .metadata()
+            .is_ok_and(|found| found.file_type().is_block_device() && mount.is_on(found.rdev()))
+    })
 }
 
 /// Each link with its target: the tablespaces and the log of PostgreSQL, and the tables with a `DATA DIRECTORY` of MariaDB.
 fn links(root: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
-    let tables = entries(root.join("mariadb")).flat_map(move |schema| entries(schema.path()));
+    let tables = entries(root.join("mysql")).flat_map(move |schema| entries(schema.path()));
     let is_link = |entry: &fs::DirEntry| {
         entry.file_type().is_ok_and(|kind| kind.is_symlink()) || is_innodb_link(&entry.path())
     };
@@ -64,12 +61,12 @@ mod tests {
     fn every_kind_of_link_is_found_and_no_plain_file() {
         let directory = tempfile::tempdir().unwrap();
         let at = |path: &str| directory.path().join(path);
-        for path in ["postgresql/pg_tblspc/16390", "mariadb/shop"] {
+        for path in ["postgresql/pg_tblspc/16390", "mysql/shop"] {
             fs::create_dir_all(at(path)).unwrap();
         }
-        fs::write(at("mariadb/shop/plain.ibd"), "").unwrap();
-        fs::write(at("mariadb/shop/orders.isl"), "/fast/shop/orders.ibd\n").unwrap();
-        symlink("/fast/old.MYD", at("mariadb/shop/old.MYD")).unwrap();
+        fs::write(at("mysql/shop/plain.ibd"), "").unwrap();
+        fs::write(at("mysql/shop/orders.isl"), "/fast/shop/orders.ibd\n").unwrap();
+        symlink("/fast/old.MYD", at("mysql/shop/old.MYD")).unwrap();
         symlink("/fast/space", at("postgresql/pg_tblspc/16384")).unwrap();
         symlink("../wal", at("postgresql/pg_wal")).unwrap();
         let mut found = Vec::from_iter(links(directory.path()).map(|(_, target)| target));
