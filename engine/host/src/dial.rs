@@ -1,9 +1,10 @@
 //! The connect loop of one peer (`spec/wire-protocol.md` §2.3), without an event loop: it is told what happened
 //! and says what to do.
 //!
-//! It departs from the kernel's loop in three harmless ways: after a failed attempt it waits for an incoming
+//! It departs from the kernel's loop in four ways: after an attempt it waits for an incoming
 //! connection only 0.1 s at first, twice as long each time up to connect-int; an outgoing attempt that
-//! hangs is given up when the peer calls; and the check of the sockets ends when the peer uses them.
+//! hangs is given up when the peer calls; the check of the sockets ends when the peer uses them; and after the check
+//! it may yield to sockets that the peer has opened meanwhile.
 
 use crate::options::Transport;
 use crate::sockets;
@@ -304,6 +305,9 @@ impl Dialer {
         if !alive(&self.control) {
             self.control = None;
         }
+        if self.yield_to_peer() {
+            return self.check_later(now);
+        }
         if let (Some(data), Some(control)) = (&self.data, &self.control) {
             let resolve_conflicts = self.resolve_conflicts;
             return Some(Action::Up {
@@ -318,6 +322,38 @@ impl Dialer {
             self.wait = WAIT_FIRST;
         }
         self.wait_incoming(now)
+    }
+
+    /// Replaces the sockets with those that the peer has opened during the check, with a chance of one half.
+    ///
+    /// On a link that is slower than [`WAIT_FIRST`], each node can have a pair of its own. If both used theirs, both would fail
+    /// at the same moment, and repeat that for ever. The addresses cannot decide, because both nodes may see a local proxy.
+    fn yield_to_peer(&mut self) -> bool {
+        let Some(path) = self.data.as_ref().zip(self.control.as_ref()).map(|(data, _)| data.path) else {
+            return false;
+        };
+        let is_rival = |socket: &Socket| socket.path == path && sockets::is_established(socket.fd.as_fd());
+        if !self.backlog.iter().any(|(socket, _)| is_rival(socket)) || self.coin() {
+            return false;
+        }
+        for (socket, stream) in
+            std::mem::take(&mut self.backlog).into_iter().filter(|(socket, _)| is_rival(socket))
+        {
+            self.keep(socket, stream);
+        }
+        true
+    }
+
+    /// Uses a socket that the peer has opened. Returns whether it replaces another.
+    fn keep(&mut self, socket: Socket, stream: Stream) -> bool {
+        let place = match stream {
+            Stream::Data => &mut self.data,
+            Stream::Control => {
+                self.resolve_conflicts = true;
+                &mut self.control
+            }
+        };
+        place.replace(socket).is_some()
     }
 
     /// Step 4.
@@ -362,15 +398,8 @@ impl Dialer {
             self.data = None;
             self.control = None;
         }
-        let place = match stream {
-            Stream::Data => &mut self.data,
-            Stream::Control => {
-                self.resolve_conflicts = true;
-                &mut self.control
-            }
-        };
         // Two nodes that follow each other at the same pace would change paths for ever.
-        let crossed = place.replace(socket).is_some() || other_path;
+        let crossed = self.keep(socket, stream) || other_path;
         if crossed && self.coin() {
             return self.wait_incoming(now);
         }
@@ -638,6 +667,35 @@ mod tests {
         d.step = Step::Wait { until: at(1000) };
         let _ = d.incoming(at(1), Rc::clone(&two), 0, Stream::Data);
         assert!(Rc::ptr_eq(&d.data.as_ref().unwrap().fd, &two));
+    }
+
+    /// On a slow link, a node opens its second socket before the peer's first one arrives.
+    #[test]
+    fn of_two_nodes_that_have_opened_both_sockets_one_can_yield() {
+        let yields = |seed: u64, is_peer_alive: bool| {
+            let mut d = dialer("127.0.0.1:7788", "127.0.0.2:7788");
+            d.random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let ((data, _far_data), (control, _far_control)) = (pair(), pair());
+            d.data = Some(Socket { fd: data, path: 0, accepted: false });
+            d.control = Some(Socket { fd: control, path: 0, accepted: false });
+            assert!(d.check_later(at(0)).is_none());
+            let calls = [Stream::Control, Stream::Data].map(|stream| {
+                let (fd, far) = pair();
+                if !is_peer_alive {
+                    sockets::shutdown(fd.as_fd());
+                }
+                assert!(d.incoming(at(200), fd, 0, stream).is_none());
+                far
+            });
+            let up = [500, 1000].into_iter().find_map(|ms| d.tick(at(ms)));
+            let Some(Action::Up { resolve_conflicts, data_accepted, .. }) = up else { panic!("up") };
+            drop(calls);
+            assert_eq!(resolve_conflicts, data_accepted, "both sockets are of one node");
+            data_accepted
+        };
+        let count = (1..=64).filter(|seed| yields(*seed, true)).count();
+        assert!((16..=48).contains(&count), "{count}");
+        assert!(!(1..=16).any(|seed| yields(seed, false)));
     }
 
     /// A node of two, whose loop runs on real sockets and a clock of the test.
