@@ -9,6 +9,7 @@
 //! | [`attempt`] | makes the command a job, which the managers resume |
 //! | [`catalog`] | the volumes in the record |
 //! | [`pending`] | changes that wait for a node that is down |
+//! | [`departed`] | finds the nodes that have left this cluster without its knowledge |
 //! | [`dry_run`] | stops a command before its first change |
 //! | [`pacemaker`], [`service`], [`backups`], [`certificates`] | what has to follow when the nodes of a volume change |
 #![allow(missing_docs, reason = "internal to the program palisade")]
@@ -18,6 +19,7 @@ pub mod attempt;
 pub mod backups;
 pub mod catalog;
 pub mod certificates;
+pub mod departed;
 pub mod discover;
 pub mod dry_run;
 pub mod enrol;

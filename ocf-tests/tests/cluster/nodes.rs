@@ -169,6 +169,21 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     succeeds(&lab, "alice", &format!("{service} && palisade service move db dave"));
     shows(&lab, "erin", &format!("{PSQL} 'select n from t'"), "4711");
     assert_eq!(healthy(&lab, "erin")["volumes"][0]["guaranteed"], true);
+
+    // The lost servers return, and still count alice as one of theirs.
+    let configuration = "cat /etc/drbd.d/db.res /etc/corosync/corosync.conf; ls /var/lib/volumes/db";
+    let before = succeeds(&lab, "alice", configuration);
+    lab.order("start", &["bob", "charlie"]).unwrap();
+    shows(&lab, "bob", "crm_mon -1", "partition with quorum");
+    for command in ["service set db --allow 10.43.70.0/24", "cluster remove charlie"] {
+        fails(&lab, "bob", &format!("palisade {command}"), &["alice: has left this cluster"]);
+    }
+    let delete = "palisade service delete db --delete-volume db 2>&1";
+    assert!(succeeds(&lab, "bob", delete).contains("alice: skipped"));
+    succeeds(&lab, "bob", "palisade cluster destroy palisade --yes");
+    assert_eq!(succeeds(&lab, "alice", configuration), before);
+    assert!(!succeeds(&lab, "alice", "palisade manager status").contains("bob"));
+    healthy(&lab, "erin");
 }
 
 #[test]

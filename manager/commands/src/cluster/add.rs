@@ -81,11 +81,7 @@ impl Plan {
         let find = |name: &str| servers.iter().find(|server| server.name == name);
         let (Some(own), Some(newcomer)) = (find(&local.name), find(new)) else { bail!(reasons) };
         for server in &servers {
-            let is_ours = server
-                .conf
-                .as_ref()
-                .map(|theirs| theirs.name() == before.name() && server.facts.key == own.facts.key);
-            match is_ours {
+            match server.facts.is_in_cluster_of(&own.facts) {
                 Some(false) => reasons.push(anyhow!(
                     "{}: is in another cluster; run 'palisade cluster destroy' there first",
                     server.name

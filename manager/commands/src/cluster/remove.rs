@@ -17,7 +17,7 @@ use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{Absent, Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
-use palisade_remote::pending;
+use palisade_remote::{departed, pending};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::is_local;
@@ -77,18 +77,16 @@ pub fn execute(nodes: &Nodes, absent: &Absent, old: &str) -> Result<()> {
     let mut reasons: Errors = check(absent, old, 0).err().into_iter().collect();
     let before = Conf::installed()?;
     reasons.ok(check_unused(&nodes.only(|node| node != old), &pacemaker.cib()?, &before, old));
-    reasons.check()?;
     let conf = before.without_node(old)?;
     let nodes = &nodes.only(|node| node == old || conf.node_names().contains(node));
+    reasons.ok(departed::refuse(&departed::from_cluster(&nodes.only(|node| node != old))));
+    reasons.check()?;
 
     nodes.claim(None, &Parties::of_cluster(&nodes.only(|node| node != old)))?;
     // A node that was reinstalled under the same name may belong to another cluster by now.
     let ask = |node: &Node| node.request::<Facts>(&Task::Cluster(local::Task::Inspect));
     let own = ask(&local)?;
-    let is_member = |facts: Facts| {
-        let theirs = facts.conf.as_deref().and_then(|text| Conf::parse(text).ok());
-        facts.key == own.key && theirs.is_some_and(|theirs| theirs.name() == before.name())
-    };
+    let is_member = |facts: Facts| facts.is_in_cluster_of(&own) == Some(true);
     let is_cleaned = nodes.get(old).and_then(ask).is_ok_and(is_member);
     if is_cleaned {
         notice(&format!("{old}: stopping Pacemaker and Corosync"));

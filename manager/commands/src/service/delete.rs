@@ -20,7 +20,7 @@ use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::Control;
 use palisade_remote::service::sessions::everywhere;
 use palisade_remote::view::{self, View};
-use palisade_remote::{catalog, dry_run};
+use palisade_remote::{catalog, departed, dry_run};
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::edit::{Edit, has_service_options};
 use palisade_volume::config::layout::check_name;
@@ -69,6 +69,11 @@ pub fn run(args: &Args) -> Result<()> {
         (Err(why), None) => bail!("{why}. After an interruption, run this on a node of its volume"),
     };
     let (nodes, absent) = lock(name, &members.iter().cloned().collect())?;
+    let departed = departed::from_service(&nodes, name, &members);
+    for node in &departed {
+        notice(&format!("{node}: skipped: it has left this cluster"));
+    }
+    let nodes = nodes.only(|node| !departed.contains(node));
     let mut reasons = Errors::default();
     // Only the service's constraints keep a half-restored volume from being served.
     let facts = nodes.survey::<Facts>(&Task::Inspect { name: name.clone(), disk: None }, &mut reasons);

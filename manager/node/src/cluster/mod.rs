@@ -103,6 +103,17 @@ pub struct Facts {
     pub watchdog_timeout_s: Option<u32>,
 }
 
+impl Facts {
+    /// Whether it is in the cluster of `own`, by name and key. `None` if it is in no cluster.
+    pub fn is_in_cluster_of(&self, own: &Self) -> Option<bool> {
+        let name = |facts: &Self| {
+            let conf = corosync::Conf::parse(facts.conf.as_deref()?).ok()?;
+            (!conf.is_placeholder()).then(|| conf.name().to_owned())
+        };
+        Some(Some(name(self)?) == name(own) && self.key == own.key)
+    }
+}
+
 /// `sockets` are those of [`Task::Listen`], which last as long as the session.
 pub fn execute(task: Task, sockets: &mut Vec<UdpSocket>) -> Result<Value> {
     // Every command begins with `Inspect`, so it fails before it has changed any node.

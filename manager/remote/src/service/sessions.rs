@@ -13,6 +13,7 @@ use palisade_node::transport::CONNECT_TIMEOUT;
 use palisade_pacemaker::cib::Cib;
 use palisade_ui::{Errors, notice};
 
+use crate::departed;
 use crate::nodes::{Node, Nodes, is_unsupported};
 use crate::operation::Holder;
 use crate::pacemaker::Pacemaker;
@@ -33,6 +34,7 @@ pub fn lock(pacemaker: Pacemaker<'_>, command: &str, name: &str) -> Result<(Node
         .map_err(|why| {
             Errors::from(why).and(anyhow!("nothing was changed; this command needs all nodes of '{name}'"))
         })?;
+    departed::refuse(&departed::from_service(&nodes, name, &Vec::from_iter(members)))?;
     read_files(&nodes, name)?;
     let cib = pacemaker.cib()?;
     Service::find(&cib, name).map(|service| (nodes, cib, service))
