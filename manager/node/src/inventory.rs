@@ -96,7 +96,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         dead_mount: device.as_ref().and_then(|device| filesystem::dead_mount(device, || !serves_io(name))),
         data_outside: device.and_then(|device| {
             let mount = filesystem::mounts(&device).ok()?.into_iter().next()?;
-            serves_io(name).then(|| outside::find(&mount.mount_point))?
+            serves_io(name).then(|| outside::not_copied(&mount.mount_point))?
         }),
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))

@@ -471,7 +471,7 @@ pub struct Facts {
     /// Where the volume has a file system that has shut down after an error.
     #[serde(default)]
     pub dead_mount: Option<PathBuf>,
-    /// See [`crate::service::outside::find`].
+    /// See [`crate::service::outside::not_copied`].
     #[serde(default)]
     pub data_outside: Option<String>,
     /// The size of [`DiskRequest::former`], if it still has metadata and no resource uses it.

@@ -67,8 +67,8 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
 
 fn data_outside(name: &str, root: &Path) -> Option<Problem> {
     let text = format!(
-        "{}. That data is not replicated or backed up, and a failover leaves it behind. Move it below {}.",
-        outside::find(root)?,
+        "{}. That data is not in the volume's backups, and a failover leaves it behind. Move it below {}, on the node that has it.",
+        outside::left_behind(root)?,
         root.display()
     );
     Some(problem(Level::Weak, name, OUTSIDE, text, Vec::new()))

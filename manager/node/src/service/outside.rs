@@ -1,24 +1,54 @@
-//! Parts of a database that are outside its volume, and so are neither replicated nor backed up.
+//! Parts of a database that are outside its volume.
 
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use palisade_os::{file, mounts};
+use palisade_os::file;
+use palisade_os::mounts::{self, Mount};
+use palisade_pacemaker::cib::Cib;
+use palisade_pacemaker::cib::xml::Element;
+
+use crate::cib;
 
 /// An `.isl` file has one path.
 const LINK_BYTES_MAX: u64 = 4096;
 
-/// Describes the first such part on the volume that is mounted at `root`. It reads from it, and so hangs while I/O is suspended.
-pub fn find(root: &Path) -> Option<String> {
-    let (link, target) = links(root).find(|(_, target)| !is_replicated(target))?;
-    Some(format!("{} points to {}, which is not on a volume", link.display(), target.display()))
+/// The directories without which it loses data. Others, such as that of its messages, may be anywhere.
+const POSTGRESQL_PARTS: [&str; 6] = ["base", "global", "pg_multixact", "pg_twophase", "pg_wal", "pg_xact"];
+
+/// Describes the first part that a failover leaves behind, for the volume that is mounted at `root`. It reads from that volume,
+/// and so hangs while I/O is suspended.
+pub fn left_behind(root: &Path) -> Option<String> {
+    find(root, |mount| is_volume(mount) && fails_over_with(root, &mount.mount_point))
 }
 
-/// Any volume counts, because an administrator may have added a second one to the service.
-fn is_replicated(path: &Path) -> bool {
-    let Some(mount) = mounts::containing(path) else { return false };
+/// The same for a snapshot or a backup, which also lacks what is on a second volume.
+pub fn not_copied(root: &Path) -> Option<String> {
+    find(root, |_| false)
+}
+
+/// `is_covered` judges the other file systems.
+fn find(root: &Path, is_covered: impl Fn(&Mount) -> bool) -> Option<String> {
+    let own = mounts::containing(root)?.device;
+    let is_safe = |mount: Mount| mount.device == own || is_covered(&mount);
+    let (link, target) = links(root).find(|(_, target)| !mounts::containing(target).is_some_and(is_safe))?;
+    let state = if target.exists() { "is not on this volume" } else { "is missing on this node" };
+    Some(format!("{} points to {}, which {state}", link.display(), target.display()))
+}
+
+/// Whether the group that mounts `root` also mounts `other`. Without such a group, the administrator mounts both.
+fn fails_over_with(root: &Path, other: &Path) -> bool {
+    let Some(cib) = cib::stored_cib().and_then(|text| Cib::parse(&text).ok()) else { return true };
+    let mounts = |group: &Element, at: &Path| {
+        group.named("primitive").any(|one| cib.parameter(one, "directory").is_some_and(|path| at == path))
+    };
+    let mut all = cib.configuration("resources").into_iter().flat_map(Element::walk);
+    all.find(|one| one.name == "group" && mounts(one, root)).is_none_or(|group| mounts(group, other))
+}
+
+fn is_volume(mount: &Mount) -> bool {
     let nodes = fs::read_dir("/dev").into_iter().flatten().flatten();
     let mut volumes = nodes.filter(|node| node.file_name().as_encoded_bytes().starts_with(b"drbd"));
     volumes.any(|node| {
@@ -28,16 +58,21 @@ fn is_replicated(path: &Path) -> bool {
     })
 }
 
-/// Each link with its target: the tablespaces and the log of PostgreSQL, and the tables with a `DATA DIRECTORY` of MariaDB.
+/// Each link with its target: a database, a tablespace or one of [`POSTGRESQL_PARTS`], and anything of MariaDB, such as a table
+/// with a `DATA DIRECTORY`.
 fn links(root: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
-    let tables = entries(root.join("mysql")).flat_map(move |schema| entries(schema.path()));
+    let (postgresql, mariadb) = (root.join("postgresql"), root.join("mysql"));
+    let tables = entries(mariadb.clone()).flat_map(move |schema| entries(schema.path()));
+    let databases = entries(postgresql.join("base")).filter(|entry| entry.file_name() != "pgsql_tmp");
+    let all =
+        entries(postgresql.join("pg_tblspc")).chain(databases).chain(entries(mariadb.clone())).chain(tables);
     let is_link = |entry: &fs::DirEntry| {
         entry.file_type().is_ok_and(|kind| kind.is_symlink()) || is_innodb_link(&entry.path())
     };
-    let found =
-        entries(root.join("postgresql/pg_tblspc")).chain(tables).filter(is_link).map(|entry| entry.path());
-    found.chain([root.join("postgresql/pg_wal")]).filter_map(|link| {
+    let parts = POSTGRESQL_PARTS.map(|part| postgresql.join(part));
+    let found = all.filter(is_link).map(|entry| entry.path());
+    [postgresql, mariadb].into_iter().chain(parts).chain(found).filter_map(|link| {
         let target = match is_innodb_link(&link) {
             true => file::read_text(&link, LINK_BYTES_MAX)?.trim_end().into(),
             false => link.read_link().ok()?,
@@ -61,7 +96,7 @@ mod tests {
     fn every_kind_of_link_is_found_and_no_plain_file() {
         let directory = tempfile::tempdir().unwrap();
         let at = |path: &str| directory.path().join(path);
-        for path in ["postgresql/pg_tblspc/16390", "mysql/shop"] {
+        for path in ["postgresql/pg_tblspc/16390", "postgresql/base/1", "mysql/shop"] {
             fs::create_dir_all(at(path)).unwrap();
         }
         fs::write(at("mysql/shop/plain.ibd"), "").unwrap();
@@ -69,9 +104,15 @@ mod tests {
         symlink("/fast/old.MYD", at("mysql/shop/old.MYD")).unwrap();
         symlink("/fast/space", at("postgresql/pg_tblspc/16384")).unwrap();
         symlink("../wal", at("postgresql/pg_wal")).unwrap();
+        symlink("/fast/16385", at("postgresql/base/16385")).unwrap();
+        symlink("/fast/archive", at("mysql/archive")).unwrap();
+        symlink("/tmp", at("postgresql/base/pgsql_tmp")).unwrap();
+        symlink("/var/log", at("postgresql/log")).unwrap();
         let mut found = Vec::from_iter(links(directory.path()).map(|(_, target)| target));
         let mut expected =
-            ["/fast/old.MYD", "/fast/shop/orders.ibd", "/fast/space"].map(PathBuf::from).to_vec();
+            ["/fast/old.MYD", "/fast/shop/orders.ibd", "/fast/space", "/fast/16385", "/fast/archive"]
+                .map(PathBuf::from)
+                .to_vec();
         expected.push(at("postgresql/../wal"));
         found.sort();
         expected.sort();

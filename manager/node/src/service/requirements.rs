@@ -80,7 +80,7 @@ pub struct Findings {
     /// The service is a database that runs here, and has no space for the files that it creates at its start.
     #[serde(default)]
     pub is_full: bool,
-    /// The service runs here, and has this [outside its volume](outside::find).
+    /// The service runs here, and has this [outside its volume](outside::left_behind).
     #[serde(default)]
     pub data_outside: Option<String>,
     /// The service runs here, and its configuration on the volume has this error.
@@ -203,7 +203,7 @@ pub fn readiness(question: &Question) -> Findings {
     });
     Findings {
         is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES),
-        data_outside: space.and(mount).and_then(outside::find),
+        data_outside: space.and(mount).and_then(outside::left_behind),
         invalid: space.and(mount).and_then(|at| postgresql_conf::error(&question.name, &found, at)),
         ..found
     }

@@ -65,7 +65,7 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     sql("create tablespace inside location '/srv/db/in'");
     healthy(&lab, "bob");
     sql("create tablespace outside location '/var/lib/out'");
-    shows(&lab, "bob", "palisade status | grep ^WARNING", "not on a volume");
+    shows(&lab, "bob", "palisade status | grep ^WARNING", "not on this volume");
     fails(&lab, "bob", "palisade service drill db", &["would leave that data behind"]);
     assert!(
         succeeds(&lab, "bob", "palisade service move db --dry-run 2>&1").contains("does not move with 'db'")
@@ -75,6 +75,24 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     assert!(succeeds(&lab, "alice", backup).contains("this copy lacks that data"));
     shows(&lab, "bob", "palisade explain db", "points to /var/lib/out");
     sql("drop tablespace outside");
+    healthy(&lab, "bob");
+
+    // A second volume stays behind too, unless the service mounts it. A backup lacks it either way.
+    let create = "palisade volume create more --size 16M --on alice,bob --tiebreaker charlie";
+    let mount = "d=/dev/drbd/by-res/more/0; mkfs.ext4 -q $d && mount $d /var/lib/out";
+    succeeds(&lab, "alice", &format!("{create} && {mount} && install -do postgres /var/lib/out/space"));
+    sql("create tablespace more location '/var/lib/out/space'");
+    shows(&lab, "bob", "palisade status | grep ^WARNING", "not on this volume");
+    let agent = "ocf:palisade:Filesystem device=/dev/drbd/by-res/more/0 directory=/var/lib/out fstype=ext4";
+    succeeds(
+        &lab,
+        "alice",
+        &format!("pcs resource create more {agent} meta is-managed=false --group service_db"),
+    );
+    shows(&lab, "bob", "palisade explain db | grep -c 'points to'", "0");
+    assert!(succeeds(&lab, "alice", "palisade backup create db 2>&1").contains("this copy lacks that data"));
+    sql("drop tablespace more");
+    succeeds(&lab, "alice", "pcs resource delete more --force");
     healthy(&lab, "bob");
 
     let finding = "palisade doctor --no-ssh --record >/dev/null; palisade monitor metrics --once | grep 'area=\"service\"'";
