@@ -74,6 +74,12 @@ impl Lock {
             pause = PAUSE_MAX.min(pause * 2);
         }
     }
+
+    /// Whether a process has the lock on `path`. It creates no file, but takes a free lock for a moment.
+    #[must_use]
+    pub fn is_held(path: &Path) -> bool {
+        path.exists() && matches!(Self::take(path, Duration::ZERO), Err(LockError::Held { .. }))
+    }
 }
 
 #[cfg(test)]
@@ -85,11 +91,14 @@ mod tests {
     fn one_at_a_time_and_released() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock/fence.r0");
+        assert!(!Lock::is_held(&path) && !path.exists());
         let first = Lock::take(&path, Duration::ZERO).unwrap();
+        assert!(Lock::is_held(&path));
         let mode = dir.path().join("lock").metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         assert!(matches!(Lock::take(&path, Duration::from_millis(60)), Err(LockError::Held { .. })));
         drop(first);
+        assert!(!Lock::is_held(&path));
         assert!(Lock::take(&path, Duration::ZERO).is_ok());
     }
 

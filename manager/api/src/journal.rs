@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use palisade_os::file;
-use palisade_os::lock::{Lock, LockError};
+use palisade_os::lock::Lock;
 use palisade_record::job::{Attempt, Ticket};
 
 /// Gives a process that a manager starts the path of its journal.
@@ -83,7 +83,7 @@ pub fn open(path: &Path) -> io::Result<File> {
 #[must_use]
 pub fn read(path: &Path) -> (Attempt, Vec<String>) {
     // First, because the process may end in between.
-    let is_locked = matches!(Lock::take(path, Duration::ZERO), Err(LockError::Held { .. }));
+    let is_locked = Lock::is_held(path);
     let mut tail = Vec::new();
     let _ = File::open(path).and_then(|mut file| {
         file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;

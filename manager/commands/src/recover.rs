@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_node::backup::catalog::Backup;
-use palisade_node::backup::recover::BEGUN;
+use palisade_node::backup::recover::{BEGUN, is_part, mark_running};
 use palisade_node::backup::repository::{self, Repository};
 use palisade_node::backup::runtime_dir;
 use palisade_node::cluster::corosync::Conf;
@@ -77,8 +77,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     let begun: Option<String> =
         if restore::is_set(name) || record::has_ended(name) { BEGUN.read(name)? } else { None };
     // Another node may have begun it.
-    let elsewhere =
-        restore::read(name)?.filter(|restore| restore.command.starts_with("palisade backup recover "));
+    let elsewhere = restore::read(name)?.filter(is_part);
     let begun = elsewhere.map(|restore| restore.label).or(begun);
     let exists = || {
         anyhow!(
@@ -123,6 +122,7 @@ pub fn run(args: &Args) -> Result<Finished> {
         notice(&format!("{name}: would be recovered from {}\n{}", backup.describe(), dry_run::Stopped));
         return Ok(Finished::Fully);
     }
+    let _running = mark_running(name);
     let finished = match wanted.volumes.get(name).filter(|_| begun.is_none() || restore::is_set(name)) {
         Some(volume) => {
             BEGUN.write(name, &backup.id)?;

@@ -8,6 +8,8 @@ use palisade_volume::guard::restore::Kind;
 
 use crate::problem::{self, Problem};
 
+const RECOVER: &str = "'palisade backup recover'";
+
 /// All that belong to no running command. Empty for users other than root, who cannot read the notes.
 #[must_use]
 pub fn interrupted() -> Vec<Interrupted> {
@@ -19,6 +21,7 @@ pub fn interrupted() -> Vec<Interrupted> {
         what: match restore.kind {
             Kind::Snapshot => "'palisade snapshots restore'",
             Kind::Clone => "'palisade volume clone'",
+            Kind::Backup if recover::is_part(&restore) => RECOVER,
             Kind::Backup => "'palisade backup restore'",
         },
         name: restore.volume,
@@ -35,7 +38,7 @@ pub fn interrupted() -> Vec<Interrupted> {
     });
     let recoveries =
         intent::abandoned(recover::unfinished, String::as_str).into_iter().map(|name| Interrupted {
-            what: "'palisade backup recover'",
+            what: RECOVER,
             remedy: vec![format!(
                 "palisade backup recover {name}   # on {}, with the same options as before",
                 palisade_os::hostname()

@@ -160,6 +160,11 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(&lab, "alice", "rm /var/lib/palisade/backups/recoveries/web.json");
     interrupt(&lab, "alice", &recover, "[1/");
     shows(&lab, "alice", "palisade explain", "palisade backup recover web");
+    // A command that is between two steps has not been interrupted.
+    let pause = "until grep -qF '[1/' /tmp/said; do kill -0 $! || exit; done; kill -STOP $!";
+    let paused = format!(": >/tmp/said; PALISADE_RESUME=no {recover} >/tmp/said 2>&1 & {pause}");
+    let explained = succeeds(&lab, "alice", &format!("{paused}; palisade explain; kill -KILL $!"));
+    assert!(!explained.contains("interrupted"), "{explained}");
     let notes = "/var/lib/palisade/backups/recoveries";
     succeeds(&lab, "alice", &format!("tar cP {notes} | ssh bob tar xP && {recover}"));
     assert_eq!(succeeds(&lab, "bob", &format!("ls {notes}")), "");

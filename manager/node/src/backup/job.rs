@@ -137,8 +137,7 @@ impl Drop for Job {
 }
 
 pub fn is_running(name: &str) -> bool {
-    let path = lock_path(name);
-    path.exists() && matches!(Lock::take(&path, Duration::ZERO), Err(LockError::Held { .. }))
+    Lock::is_held(&lock_path(name))
 }
 
 /// Removes the ledger and the checkpoint of a volume. Its next backup reads everything.
