@@ -239,7 +239,7 @@ sub _usable {
     my ($name, $seconds_max) = @_;
     my $row = _volume($name, $seconds_max, \&_is_up);
     die "volume '$name' not found on this node; see 'palisade volume list'\n" if !$row;
-    die "volume '$name' is down on this node; start it with 'drbdadm up $name'\n" if !_is_up($row);
+    die "volume '$name' is down on this node; start it with 'palisade drbdadm up $name'\n" if !_is_up($row);
     return $row;
 }
 

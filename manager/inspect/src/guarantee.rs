@@ -54,7 +54,7 @@ fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {
                 .to_owned()
         }
         Guarantee::UnsuitableMetadata => {
-            "the metadata is v08. Take the resource down on this node and convert it with 'drbdadm create-md'"
+            "the metadata is v08. Take the resource down on this node and convert it with 'palisade drbdadm create-md'"
                 .to_owned()
         }
         Guarantee::UnsuitablePeer(id) => format!(

@@ -55,7 +55,9 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some((node, state)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
         // What is at the path of a detached disk may be anything, unless the engine has just recognised it.
         let Some(size) = state.obstacles.outgrown.values().next() else {
-            bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
+            bail!(
+                "{node}: the disk of '{name}' is not attached; run 'palisade drbdadm adjust {name}' on that node"
+            );
         };
         ensure!(bytes >= *size, "'{name}' is already {}; shrinking is not supported", human::size(*size));
         attach_outgrown(&view, node, *size)?;

@@ -115,8 +115,9 @@ fn wait_unused(nodes: &Nodes, name: &str, is_used: fn(&ResourceStatus) -> bool, 
 
 /// Fails if a volume is open or Primary on one of the nodes.
 fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
-    let hint =
-        format!("unmount it or stop its users there; if it stays Primary, run 'drbdadm secondary {name}'");
+    let hint = format!(
+        "unmount it or stop its users there; if it stays Primary, run 'palisade drbdadm secondary {name}'"
+    );
     wait_unused(nodes, name, is_in_use, &hint)
 }
 

@@ -114,7 +114,9 @@ fn taken(name: &str, planned: &PlannedDisk) -> anyhow::Error {
     let rest = match &planned.user {
         Some(user) => format!(" as the disk of '{user}'; choose another name or pool"),
         // It may still be a snapshot, or belong to something other than a volume.
-        None => "; choose another name or pool, or rename that disk if nothing uses it".to_owned(),
+        None => format!(
+            "; choose another name or pool, or rename that disk if nothing uses it, as to '{name}-old'"
+        ),
     };
     anyhow!("{name}: {} already exists{rest}", path.display())
 }

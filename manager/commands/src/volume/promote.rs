@@ -149,7 +149,10 @@ fn voters(state: &ResourceStatus) -> Option<NodeMask> {
 fn confirm_loss(args: &Args, view: &View, state: &ResourceStatus, serving: Option<&str>) -> Result<()> {
     let Args { name, node, .. } = args;
     if let Some(peer) = state.connections.iter().find(|peer| peer.peer_role == Role::Primary) {
-        bail!("{}: '{name}' is Primary; stop its users and run 'drbdadm secondary {name}' there", peer.name);
+        bail!(
+            "{}: '{name}' is Primary; stop its users and run 'palisade drbdadm secondary {name}' there",
+            peer.name
+        );
     }
     ensure!(
         state.devices.iter().all(|device| lag::has_image(state, device)),

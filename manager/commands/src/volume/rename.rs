@@ -86,7 +86,10 @@ fn check(view: &View) -> Result<()> {
     let is_attached =
         |state: &ResourceStatus| state.devices.iter().all(|device| device.disk_state != DiskState::Diskless);
     if let Some(member) = view.layout.replicas().find(|one| !view.state(&one.host).is_some_and(is_attached)) {
-        bail!("{}: '{name}' is down or detached; run 'drbdadm adjust {name}' on that node", member.host);
+        bail!(
+            "{}: '{name}' is down or detached; run 'palisade drbdadm adjust {name}' on that node",
+            member.host
+        );
     }
     view.current_replica(&[])?;
     all_connected(name, &view.states)

@@ -76,7 +76,7 @@ impl Diagnosis<'_> {
                 let text = format!(
                     "The connection to {who} is StandAlone: it was disconnected manually, or one node \
                      rejected the other's version, shared secret, options or unrelated data. Check the log for the reason, \
-                     or run 'palisade doctor' to compare the nodes. If the data is unrelated, first run 'drbdadm down', \
+                     or run 'palisade doctor' to compare the nodes. If the data is unrelated, first run 'palisade drbdadm down', \
                      'create-md' and 'up' on the node whose data you want to discard."
                 );
                 let short = format!("{who} is disconnected");

@@ -72,7 +72,7 @@ impl Side {
 }
 
 pub fn state(name: &str) -> Result<ResourceStatus> {
-    tool::state(name)?.with_context(|| format!("'{name}' is not up; run 'drbdadm up {name}'"))
+    tool::state(name)?.with_context(|| format!("'{name}' is not up; run 'palisade drbdadm up {name}'"))
 }
 
 /// Everything about this side of a resource.

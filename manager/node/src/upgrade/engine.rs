@@ -70,11 +70,11 @@ pub fn check_restart(resource: &str) -> anyhow::Result<()> {
     Settings::load()?;
     let Some(status) = connect(resource)?.status(QUERY_TIMEOUT)? else { return Ok(()) };
     // The engines of release 0.2 neither pass a pause on, nor check the names of their disks.
-    ensure!(!status.suspended_user, "its I/O is suspended; run 'drbdadm resume-io' first");
+    ensure!(!status.suspended_user, "its I/O is suspended; run 'palisade drbdadm resume-io' first");
     let mut resyncs = status.connections.iter().flat_map(|peer| &peer.peer_devices);
     ensure!(
         !resyncs.any(|resync| resync.resync_suspended.user),
-        "its resync is paused; run 'drbdadm resume-sync' first"
+        "its resync is paused; run 'palisade drbdadm resume-sync' first"
     );
     let disks = status.devices.into_iter().filter_map(|device| device.backing_dev);
     for disk in disks.filter(|disk| disk.starts_with('/')) {
@@ -149,7 +149,7 @@ pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
                 let role = before.map_or_else(String::new, |role| role.to_string());
                 return Err(UpgradeError::Failed(format!(
                     "timed out after {} s waiting for the new engine to become {role}; see \
-                     'drbdadm status {resource}' and the system log.",
+                     'palisade drbdadm status {resource}' and the system log.",
                     TAKEOVER_TIMEOUT.as_secs()
                 )));
             }

@@ -353,7 +353,7 @@ impl Join {
                     path.display()
                 ),
                 None if let Some(Ok(found @ PlannedDisk { is_taken: true, user: None, .. })) = &facts.disk => anyhow!(
-                    "{host}: {} already exists, perhaps as the copy that it kept when it left '{name}'; use another --pool, or rename that disk if nothing uses it",
+                    "{host}: {} already exists, perhaps as the copy that it kept when it left '{name}'; use another --pool, or rename that disk if nothing uses it, as to '{name}-old'",
                     found.disk.path().display()
                 ),
                 None => why,
