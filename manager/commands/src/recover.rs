@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_node::backup::catalog::Backup;
-use palisade_node::backup::recover::{BEGUN, is_part, mark_running};
+use palisade_node::backup::recover::{BEGUN, mark_running};
 use palisade_node::backup::repository::{self, Repository};
 use palisade_node::backup::runtime_dir;
 use palisade_node::cluster::corosync::Conf;
@@ -22,7 +22,7 @@ use palisade_remote::{dry_run, operation};
 use palisade_ui::{Errors, notice, outln, print};
 use palisade_volume::config::is_local;
 use palisade_volume::config::network::Network;
-use palisade_volume::guard::restore;
+use palisade_volume::guard::restore::{self, Restore};
 use palisade_volume::storage;
 
 use crate::apply::execute::Executor;
@@ -77,7 +77,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     let begun: Option<String> =
         if restore::is_set(name) || record::has_ended(name) { BEGUN.read(name)? } else { None };
     // Another node may have begun it.
-    let elsewhere = restore::read(name)?.filter(is_part);
+    let elsewhere = restore::read(name)?.filter(Restore::is_recovery);
     let begun = elsewhere.map(|restore| restore.label).or(begun);
     let exists = || {
         anyhow!(
@@ -219,7 +219,7 @@ impl Args {
         }
         ensure!(
             volume.nodes.iter().any(|node| is_local(node)),
-            "run this on one of the replicas ({}), or name others with --on",
+            "this node is not one of the replicas ({}); name the new ones with --on, and run this on one of them",
             volume.nodes.join(", ")
         );
         if volume.members().count() != voters {

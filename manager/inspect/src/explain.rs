@@ -140,6 +140,12 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
             None => explained.push(broken(&problem.about.clone(), problem, false)),
         }
     }
+    // A new volume has nothing yet that a forced promotion could rescue.
+    let is_recovering =
+        |name: &str| guard::restore::read(name).ok().flatten().is_some_and(|it| it.is_recovery());
+    for one in explained.iter_mut().filter(|one| is_recovering(&one.name)) {
+        one.problems.retain(|problem| problem.forcing_remedy().is_none());
+    }
     for one in explained.iter_mut().filter(|one| one.problems.is_empty() && guard::is_set(&one.name)) {
         let text = "A restore, a clone or a merge is writing it, and no node can use it until that ends.";
         let remedy = vec!["palisade job list".to_owned()];

@@ -17,15 +17,20 @@ pub fn interrupted() -> Vec<Interrupted> {
     // A restore also finishes the volume that it creates.
     let mut records = intent::abandoned_records();
     records.retain(|record| restores.iter().all(|restore| restore.volume != record.layout.name));
-    let restores = restores.into_iter().map(|restore| Interrupted {
-        what: match restore.kind {
-            Kind::Snapshot => "'palisade snapshots restore'",
-            Kind::Clone => "'palisade volume clone'",
-            Kind::Backup if recover::is_part(&restore) => RECOVER,
-            Kind::Backup => "'palisade backup restore'",
-        },
-        name: restore.volume,
-        remedy: vec![restore.command],
+    let restores = restores.into_iter().map(|restore| {
+        let undo =
+            format!("palisade volume delete {}   # only to start again, as with other nodes", restore.volume);
+        let (what, undo) = match restore.kind {
+            Kind::Snapshot => ("'palisade snapshots restore'", None),
+            Kind::Clone => ("'palisade volume clone'", None),
+            Kind::Backup if restore.is_recovery() => (RECOVER, Some(undo)),
+            Kind::Backup => ("'palisade backup restore'", None),
+        };
+        Interrupted {
+            what,
+            name: restore.volume,
+            remedy: [restore.command].into_iter().chain(undo).collect(),
+        }
     });
     let merges = intent::abandoned(merge::record::all, |merge| &merge.resource).into_iter().map(|merge| {
         let command = format!("palisade volume split-brain merge {}", merge.resource);

@@ -33,7 +33,7 @@ pub fn from_service(nodes: &Nodes, name: &str, members: &[String]) -> BTreeSet<S
 /// Fails for each of these nodes.
 pub fn refuse(departed: &BTreeSet<String>) -> Result<()> {
     let error =
-        |node| anyhow!("{node}: has left this cluster; if it has replaced this node, see nodes-reference.md");
+        |node| anyhow!("{node}: has left this cluster; see 'If most servers are lost' in nodes-reference.md");
     departed.iter().map(error).collect::<Errors>().check()
 }
 

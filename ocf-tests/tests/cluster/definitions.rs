@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::backups::new_repository;
-use crate::servers::{LOOP_DEVICES, create_cluster, fails, interrupt, job_of, shows, some_servers, succeeds};
+use crate::servers::{
+    LOOP_DEVICES, create_cluster, fails, interrupt, job_of, shell, shows, some_servers, succeeds,
+};
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -156,6 +158,8 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
 
     succeeds(&lab, "dave", "systemctl stop ssh palisade-manager");
     interrupt(&lab, "alice", &recover, "connecting the nodes");
+    shows(&lab, "alice", "palisade explain", "'palisade backup recover' was interrupted");
+    assert!(!shell(&lab, "alice", "palisade explain").out.contains("--force"));
     // As on another replica, which has only the record of the restore.
     succeeds(&lab, "alice", "rm /var/lib/palisade/backups/recoveries/web.json");
     interrupt(&lab, "alice", &recover, "[1/");

@@ -175,11 +175,14 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     let before = succeeds(&lab, "alice", configuration);
     lab.order("start", &["bob", "charlie"]).unwrap();
     shows(&lab, "bob", "crm_mon -1", "partition with quorum");
-    for command in ["service set db --allow 10.43.70.0/24", "cluster remove charlie"] {
+    for command in [
+        "service delete db --delete-volume db",
+        "service set db --allow 10.43.70.0/24",
+        "cluster remove charlie",
+    ] {
         fails(&lab, "bob", &format!("palisade {command}"), &["alice: has left this cluster"]);
     }
-    let delete = "palisade service delete db --delete-volume db 2>&1";
-    assert!(succeeds(&lab, "bob", delete).contains("alice: skipped"));
+    assert!(succeeds(&lab, "bob", "palisade service delete db 2>&1").contains("alice: skipped"));
     succeeds(&lab, "bob", "palisade cluster destroy palisade --yes");
     assert_eq!(succeeds(&lab, "alice", configuration), before);
     assert!(!succeeds(&lab, "alice", "palisade manager status").contains("bob"));

@@ -62,7 +62,7 @@ pub fn check(absent: &Absent, old: &str, joining: usize) -> Result<()> {
     let mut reasons: Errors = needed.map(|(node, reason)| anyhow!("{node}: {reason}")).collect();
     reasons.ok(check_fenced(old, &status));
     match staying.len() + joining {
-        ..2 => reasons.push(anyhow!("a cluster needs at least two nodes; use 'palisade cluster destroy'")),
+        ..2 => reasons.push(anyhow!("a cluster needs at least two nodes; use 'palisade cluster destroy NAME'")),
         2 if !fencing::has_device(&cib) => reasons.push(anyhow!(
             "two nodes would remain, and could not fence each other; first add another node, or a fence device"
         )),

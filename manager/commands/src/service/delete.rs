@@ -71,6 +71,10 @@ pub fn run(args: &Args) -> Result<()> {
     let (nodes, absent) = lock(name, &members.iter().cloned().collect())?;
     let departed = departed::from_service(&nodes, name, &members);
     for node in &departed {
+        // The record of a deletion would mark that node's copy as a leftover.
+        if args.delete_volume.is_some() {
+            bail!("{node}: has left this cluster, and may still use '{name}'; omit --delete-volume");
+        }
         notice(&format!("{node}: skipped: it has left this cluster"));
     }
     let nodes = nodes.only(|node| !departed.contains(node));

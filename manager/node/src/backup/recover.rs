@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use palisade_os::lock::Lock;
-use palisade_volume::guard::restore::{self, Restore};
+use palisade_volume::guard::restore;
 use palisade_volume::store::Store;
 
 use super::runtime_dir;
@@ -17,11 +17,6 @@ pub const BEGUN: Store = Store("/var/lib/palisade/backups/recoveries");
 pub fn unfinished() -> Vec<String> {
     let has_data = |name: &String| record::has_ended(name) && !restore::is_set(name);
     BEGUN.names().into_iter().filter(|name| has_data(name) && !Lock::is_held(&marker(name))).collect()
-}
-
-/// Whether a restore is the first step of a recovery.
-pub fn is_part(restore: &Restore) -> bool {
-    restore.command.starts_with("palisade backup recover ")
 }
 
 /// Marks a recovery as running, because it holds no volume lock between its steps. It excludes no other command.

@@ -31,6 +31,11 @@ impl Restore {
         self.origin == origin && self.label == label
     }
 
+    /// Whether it is the first step of `palisade backup recover`.
+    pub fn is_recovery(&self) -> bool {
+        self.command.starts_with("palisade backup recover ")
+    }
+
     pub fn is_among(&self, runs: &[String]) -> bool {
         self.runs.last().is_some_and(|own| runs.contains(own))
     }
@@ -42,8 +47,9 @@ impl Restore {
                 "'{volume}' is unavailable until it is fully cloned; continue with '{command}', or delete it"
             );
         }
+        let alternative = if self.is_recovery() { ", or delete the volume and start again" } else { "" };
         anyhow!(
-            "'{volume}' is unavailable until {kind} '{label}' is fully restored; continue with '{command}'"
+            "'{volume}' is unavailable until {kind} '{label}' is fully restored; continue with '{command}'{alternative}"
         )
     }
 }
