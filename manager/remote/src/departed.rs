@@ -37,10 +37,13 @@ pub fn refuse(departed: &BTreeSet<String>) -> Result<()> {
     departed.iter().map(error).collect::<Errors>().check()
 }
 
-/// [`cluster::Facts::is_in_cluster_of`] this node, for the others that answer.
+/// [`cluster::Facts::is_in_cluster_of`] this node, for the others. It is also `None` if a node refuses to tell,
+/// which it does if another program owns its Corosync.
 fn memberships(nodes: &Nodes) -> impl Iterator<Item = (String, Option<bool>)> {
     let task = Task::Cluster(cluster::Task::Inspect);
     let own = Node::local().and_then(|node| node.request::<cluster::Facts>(&task)).ok();
-    let others = nodes.only(|node| !is_local(node)).survey::<cluster::Facts>(&task, &mut Errors::default());
-    others.into_iter().filter_map(move |(node, facts)| Some((node, facts.is_in_cluster_of(own.as_ref()?))))
+    let others = nodes.only(|node| !is_local(node)).results::<cluster::Facts>(&task);
+    others.into_iter().map(move |(node, facts)| {
+        (node, facts.ok().zip(own.as_ref()).and_then(|(facts, own)| facts.is_in_cluster_of(own)))
+    })
 }
