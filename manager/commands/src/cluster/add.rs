@@ -83,7 +83,7 @@ impl Plan {
         for server in &servers {
             match server.facts.is_in_cluster_of(&own.facts) {
                 Some(false) => reasons.push(anyhow!(
-                    "{}: is in another cluster; run 'palisade cluster destroy NAME' there first",
+                    "{}: is in another cluster; if that one is no longer needed, run 'palisade cluster destroy NAME' there first",
                     server.name
                 )),
                 None if server.name != *new => reasons.push(anyhow!(

@@ -63,7 +63,9 @@ fn target(args: &Args) -> Result<Target> {
         Err(why) if args.on.is_empty() => {
             // On a node that was replaced, the same command has deleted only the old copy.
             bail!(Errors::from(why).and(match Vec::from_iter(catalog::locate(name)).join(",").as_str() {
-                "" => anyhow!("if it exists on other nodes, specify them with --on"),
+                "" => anyhow!(
+                    "--on deletes it from other nodes, but never a disk that this node has kept from it"
+                ),
                 nodes => anyhow!("to delete it from the other nodes, specify them with --on {nodes}"),
             }))
         }
@@ -285,7 +287,7 @@ fn check_all_named(
     found.extend(answers.into_iter().filter(|(_, facts)| counts_on_targets(facts)).map(|(node, _)| node));
     if !found.is_empty() {
         bail!(
-            "'{name}' is also on {}; nothing was removed. To delete the volume, use --on {}; to remove one node from it, run 'palisade volume remove-replica {name} NODE'",
+            "'{name}' is also on {}; nothing was removed. To destroy all its data there too, use --on {}; to remove one node from it, run 'palisade volume remove-replica {name} NODE'",
             listed(&found),
             Vec::from_iter(layout.hosts()).join(",")
         );
