@@ -60,6 +60,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let former = disk.and_then(|wanted| wanted.former.as_deref());
     let layout = resource.and_then(|resource| Layout::of(resource).ok());
     let device = layout.as_ref().map(|layout| PathBuf::from(format!("/dev/drbd{}", layout.minor)));
+    let mount = device.as_ref().and_then(|device| filesystem::mounts(device).ok()?.into_iter().next());
     let members = layout.into_iter().flat_map(|layout| layout.members);
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
     let has_tiebreaker = LazyCell::new(tool::tiebreaker_shares_configuration);
@@ -94,10 +95,10 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
         dead_mount: device.as_ref().and_then(|device| filesystem::dead_mount(device, || !serves_io(name))),
-        data_outside: device.and_then(|device| {
-            let mount = filesystem::mounts(&device).ok()?.into_iter().next()?;
-            serves_io(name).then(|| outside::not_copied(&mount.mount_point))?
-        }),
+        is_mounted: mount.is_some(),
+        data_outside: mount
+            .filter(|_| serves_io(name))
+            .and_then(|mount| outside::not_copied(&mount.mount_point)),
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),

@@ -471,6 +471,9 @@ pub struct Facts {
     /// Where the volume has a file system that has shut down after an error.
     #[serde(default)]
     pub dead_mount: Option<PathBuf>,
+    /// A file system on the volume is mounted there.
+    #[serde(default)]
+    pub is_mounted: bool,
     /// See [`crate::service::outside::not_copied`].
     #[serde(default)]
     pub data_outside: Option<String>,

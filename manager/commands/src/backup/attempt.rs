@@ -20,9 +20,9 @@ use palisade_ui::progress::{self, Counter};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::is_local;
 
-use super::Finished;
 use super::manifest::Manifest;
 use super::proof::{Findings, Witnesses};
+use super::{Finished, PARTIAL};
 use crate::volume::{compare, moment};
 
 pub struct Attempt<'a> {
@@ -55,11 +55,17 @@ impl Attempt<'_> {
                 self.view.name()
             ));
         });
+        let facts = || self.view.facts.iter().map(|(_, facts)| facts);
         let order = Order {
             repository: repository.clone(),
             schedule: self.schedule.clone(),
             volume_id,
-            state: State::Good,
+            state: if facts().any(|facts| facts.data_outside.is_some()) {
+                State::Partial
+            } else {
+                State::Good
+            },
+            is_unmounted: !facts().any(|facts| facts.is_mounted),
             manifest: manifest.ok(),
         };
         let (start, mut reader, mut disk_damage) = (unix_seconds(), None, None);
@@ -188,6 +194,9 @@ impl Attempt<'_> {
         let (backup, mut advice) = (&created.backup, known.advice(name));
         let flaw = match backup.state {
             State::Good | State::Unproven => None,
+            State::Partial => Some(format!(
+                "{PARTIAL}; 'palisade explain {name}' names it while the database runs. Move it onto the volume"
+            )),
             State::Undecided => Some(format!(
                 "no copy of {} is known to be right, so it may have damaged data; run 'palisade volume scrub start {name} --wait', and settle what it finds",
                 compare::describe(&witnesses.findings.undecided)
@@ -212,7 +221,8 @@ impl Attempt<'_> {
     fn try_upload(&self, witnesses: &mut Witnesses<'_>, order: &Order) -> Result<Option<Created>> {
         let node = self.view.nodes.get(witnesses.reader)?;
         node.request::<()>(
-            &Task::Upload(Order { state: witnesses.findings.state(), ..order.clone() }).into(),
+            &Task::Upload(Order { state: order.state.max(witnesses.findings.state()), ..order.clone() })
+                .into(),
         )?;
         let counter = Counter::start(format!("{}: backing up", self.view.name()), witnesses.pieces.bytes);
         let mut has_warned = false;

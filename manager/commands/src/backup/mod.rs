@@ -27,6 +27,8 @@ use palisade_node::backup::catalog::{Backup, State};
 use palisade_remote::operation::Holder;
 use palisade_ui::notice;
 
+const PARTIAL: &str = "it lacks data that the database keeps outside its volume";
+
 /// How a command has done its work. The number is the exit status.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finished {
@@ -41,6 +43,7 @@ pub fn warn_of_state(backup: &Backup) -> Finished {
         State::Unproven => {
             ("not all of its data was compared with a second replica or a digest", Finished::Fully)
         }
+        State::Partial => (PARTIAL, Finished::WithDamage),
         State::Undecided => {
             ("for some of its data, no replica's copy was known to be right", Finished::WithDamage)
         }

@@ -93,7 +93,8 @@ fn check_all(repository: &Repository, name: &str, unreadable: &[String]) -> Resu
     reasons.check()?;
     ensure!(unreadable.is_empty(), "{}", unreadable.join("; "));
     let named = catalog.named(name);
-    outln!("{name}: the repository is intact, and every backup is complete ({} checked)", named.len());
-    let doubtful = named.iter().filter(|backup| !backup.state.is_sound());
-    Ok(doubtful.map(|backup| warn_of_state(backup)).max().unwrap_or(Finished::Fully))
+    let doubtful = Vec::from_iter(named.iter().filter(|backup| !backup.state.is_sound()));
+    let result = if doubtful.is_empty() { "complete" } else { "readable" };
+    outln!("{name}: the repository is intact, and every backup is {result} ({} checked)", named.len());
+    Ok(doubtful.iter().map(|backup| warn_of_state(backup)).max().unwrap_or(Finished::Fully))
 }

@@ -236,6 +236,7 @@ mod tests {
             common: BTreeSet::new(),
             is_disk_missing: false,
             dead_mount: None,
+            is_mounted: false,
             data_outside: None,
             former_disk_bytes: None,
             unfinished: None,

@@ -48,7 +48,7 @@ pub struct Backup {
     pub has_manifest: bool,
 }
 
-/// The first three are known when a backup is created, and the others come from [`damage`].
+/// The first four are known when a backup is created, and the others come from [`damage`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
@@ -56,6 +56,8 @@ pub enum State {
     /// Some data was compared with nothing.
     #[default]
     Unproven,
+    /// A database on the volume had [data outside it](crate::service::outside::not_copied).
+    Partial,
     /// For some data, no copy was known to be right.
     Undecided,
     /// It may share data with a damaged backup.
@@ -75,6 +77,7 @@ impl State {
         match self {
             Self::Good => "good",
             Self::Unproven => "unproven",
+            Self::Partial => "partial",
             Self::Undecided => "undecided",
             Self::Unchecked => "unchecked",
             Self::Damaged => "damaged",
@@ -105,8 +108,9 @@ impl Backup {
     /// `None` for a snapshot that Palisade has not created.
     fn of(Snapshot { id, tags }: &Snapshot) -> Option<Self> {
         let tag = |name: &str| tags.iter().find_map(|tag| tag.strip_prefix(name)?.strip_prefix('='));
-        let state =
-            [State::Good, State::Undecided].into_iter().find(|state| tag("state") == Some(state.name()));
+        let state = [State::Good, State::Partial, State::Undecided]
+            .into_iter()
+            .find(|state| tag("state") == Some(state.name()));
         Some(Self {
             id: short_id(id),
             volume: tag("volume")?.to_owned(),

@@ -47,7 +47,7 @@ pub fn expire(name: &str, prune: bool) -> Result<Vec<String>> {
 /// A backup that is in doubt displaces no sound one. The last backup and the last good one stay, whatever their dates.
 fn expired<'b>(rules: &Rules, all: &[&'b Backup]) -> Vec<&'b Backup> {
     let mut expired = rules.expired(all.iter().copied());
-    expired.retain(|backup| matches!(backup.state, State::Undecided | State::Damaged));
+    expired.retain(|backup| matches!(backup.state, State::Partial | State::Undecided | State::Damaged));
     expired.extend(rules.expired(all.iter().copied().filter(|backup| backup.state.is_sound())));
     let kept = [all.last(), all.iter().rfind(|backup| backup.state == State::Good)];
     expired.retain(|backup| kept.iter().flatten().all(|kept| kept.id != backup.id));
@@ -63,6 +63,7 @@ mod tests {
     fn retention_never_trades_a_good_backup_for_a_worse_one() {
         use crate::backup::catalog::State::Damaged;
         use crate::backup::catalog::State::Good;
+        use crate::backup::catalog::State::Partial;
         use crate::backup::catalog::State::Unchecked;
         use crate::backup::catalog::State::Undecided;
         use crate::backup::catalog::State::Unproven;
@@ -84,6 +85,7 @@ mod tests {
         };
         assert_eq!(deleted(&[(1, Good), (2, Good), (3, Undecided), (4, Damaged)]), "31");
         assert_eq!(deleted(&[(1, Good), (2, Unproven), (3, Unproven)]), "2");
+        assert_eq!(deleted(&[(1, Good), (2, Partial), (3, Partial)]), "2");
         assert_eq!(deleted(&[(1, Unchecked), (2, Damaged)]), "");
         assert_eq!(deleted(&[(9, Good), (1, Good)]), "");
     }

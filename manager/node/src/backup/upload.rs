@@ -37,6 +37,9 @@ pub struct Order {
     pub schedule: Option<String>,
     pub volume_id: String,
     pub state: State,
+    /// No node has the volume mounted, so nothing shows whether it is [`State::Partial`].
+    #[serde(default)]
+    pub is_unmounted: bool,
     /// An encoded `palisade_commands::backup::manifest::Manifest`.
     #[serde(default)]
     pub manifest: Option<String>,
@@ -72,6 +75,7 @@ pub struct Upload {
     repository: Repository,
     /// Without its ID.
     backup: Backup,
+    is_unmounted: bool,
     /// `None` while it waits for the repository's lock.
     restic: Option<Running>,
     /// `None` once restic has removed its lock.
@@ -118,6 +122,7 @@ impl Upload {
         Ok(Self {
             repository: order.repository,
             backup,
+            is_unmounted: order.is_unmounted,
             restic: None,
             claim: None,
             locked: None,
@@ -217,6 +222,10 @@ impl Upload {
         let earlier = catalog.named(&self.backup.volume);
         self.backup.sequence =
             Some(earlier.last().and_then(|last| last.sequence).unwrap_or(0).saturating_add(1));
+        let last = earlier.iter().rfind(|backup| backup.volume_id == self.backup.volume_id);
+        if self.is_unmounted && last.is_some_and(|last| last.initial_state == State::Partial) {
+            self.backup.state = self.backup.state.max(State::Partial);
+        }
         let Backup { volume, volume_id, time_ms, .. } = &self.backup;
         let time = jiff::Timestamp::from_millisecond(time_ms.cast_signed()).context("the clock is wrong")?;
         let (time, tags) = (time.strftime("%Y-%m-%d %H:%M:%S").to_string(), self.backup.tags());

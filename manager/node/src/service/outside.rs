@@ -32,10 +32,27 @@ pub fn not_copied(root: &Path) -> Option<String> {
 /// `is_covered` judges the other file systems.
 fn find(root: &Path, is_covered: impl Fn(&Mount) -> bool) -> Option<String> {
     let own = mounts::containing(root)?.device;
-    let is_safe = |mount: Mount| mount.device == own || is_covered(&mount);
-    let (link, target) = links(root).find(|(_, target)| !mounts::containing(target).is_some_and(is_safe))?;
+    let is_safe = |mount: &Mount| mount.device == own || is_covered(mount);
+    let mut all = mounts::current().into_iter().flatten();
+    if let Some(mount) = all.find(|mount| holds_data(root, &mount.mount_point) && !is_safe(mount)) {
+        return Some(format!(
+            "{} is a mount point, and so is not on this volume",
+            mount.mount_point.display()
+        ));
+    }
+    let (link, target) =
+        links(root).find(|(_, target)| !mounts::containing(target).as_ref().is_some_and(is_safe))?;
     let state = if target.exists() { "is not on this volume" } else { "is missing on this node" };
     Some(format!("{} points to {}, which {state}", link.display(), target.display()))
+}
+
+/// Whether a database on the volume at `root` keeps its data at a path.
+fn holds_data(root: &Path, path: &Path) -> bool {
+    let Ok(inside) = path.strip_prefix(root.join("postgresql")) else {
+        return path.starts_with(root.join("mysql"));
+    };
+    let is_part = |first: &OsStr| first == "pg_tblspc" || POSTGRESQL_PARTS.iter().any(|part| first == *part);
+    inside.iter().next().is_none_or(is_part) && inside.iter().all(|name| name != "pgsql_tmp")
 }
 
 /// Whether the group that mounts `root` also mounts `other`. Without such a group, the administrator mounts both.
@@ -91,6 +108,17 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn only_the_directories_with_data_must_be_on_the_volume() {
+        let holds = |path: &str| holds_data("/srv/db".as_ref(), &Path::new("/srv/db").join(path));
+        for path in ["postgresql", "postgresql/pg_wal", "postgresql/base/5", "mysql", "mysql/shop"] {
+            assert!(holds(path), "{path}");
+        }
+        for path in ["", "postgresql/log", "postgresql/base/pgsql_tmp", "mysql-dumps", "/srv/other/mysql"] {
+            assert!(!holds(path), "{path}");
+        }
+    }
 
     #[test]
     fn every_kind_of_link_is_found_and_no_plain_file() {

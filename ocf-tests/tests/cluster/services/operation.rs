@@ -71,11 +71,26 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         succeeds(&lab, "bob", "palisade service move db --dry-run 2>&1").contains("does not move with 'db'")
     );
     succeeds(&lab, "alice", "umask 077; echo secret >/root/password");
-    let backup = "palisade backup setup db --repository /root/backups --password-file /root/password --on alice && palisade backup create db 2>&1";
-    assert!(succeeds(&lab, "alice", backup).contains("this copy lacks that data"));
+    let setup =
+        "palisade backup setup db --repository /root/backups --password-file /root/password --on alice";
+    succeeds(&lab, "alice", setup);
+    let is_partial = |command: &str| {
+        let printed = shell(&lab, "alice", &format!("palisade backup {command} db 2>&1; echo exit $?")).out;
+        assert!(printed.contains("is partial") && printed.ends_with("exit 3\n"), "{printed}");
+    };
+    is_partial("create");
+    succeeds(&lab, "alice", "palisade service stop db");
+    is_partial("create");
+    is_partial("verify");
+    assert_eq!(succeeds(&lab, "alice", "palisade backup list db").matches("partial").count(), 2);
+    succeeds(&lab, "alice", "palisade service start db && palisade service move db alice");
     shows(&lab, "bob", "palisade explain db", "points to /var/lib/out");
     sql("drop tablespace outside");
+    succeeds(&lab, "alice", "palisade backup create db");
     healthy(&lab, "bob");
+    succeeds(&lab, "alice", "mount -t tmpfs -o uid=postgres none /srv/db/postgresql/pg_twophase");
+    shows(&lab, "bob", "palisade explain db", "pg_twophase is a mount point");
+    succeeds(&lab, "alice", "umount /srv/db/postgresql/pg_twophase");
 
     // A second volume stays behind too, unless the service mounts it. A backup lacks it either way.
     let create = "palisade volume create more --size 16M --on alice,bob --tiebreaker charlie";
@@ -89,10 +104,15 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         "alice",
         &format!("pcs resource create more {agent} meta is-managed=false --group service_db"),
     );
-    shows(&lab, "bob", "palisade explain db | grep -c 'points to'", "0");
-    assert!(succeeds(&lab, "alice", "palisade backup create db 2>&1").contains("this copy lacks that data"));
+    shows(
+        &lab,
+        "bob",
+        "palisade explain db >/root/out; grep -q 'points to' /root/out || cat /root/out",
+        "db: ",
+    );
+    is_partial("create");
     sql("drop tablespace more");
-    succeeds(&lab, "alice", "pcs resource delete more --force");
+    succeeds(&lab, "alice", "pcs resource delete more --force && palisade backup create db");
     healthy(&lab, "bob");
 
     let finding = "palisade doctor --no-ssh --record >/dev/null; palisade monitor metrics --once | grep 'area=\"service\"'";
