@@ -9,8 +9,8 @@ use palisade_conf::{Config, FileSource, HostView};
 use palisade_control::{
     ConnectionState, DiskState, ResourceStatus, Role, Settings, running_resources, tiebreaker,
 };
-use palisade_node::leftover;
 use palisade_node::service::in_cluster::Service;
+use palisade_node::{backup, leftover};
 use palisade_os::error::report;
 use palisade_remote::catalog;
 use palisade_ui::errln;
@@ -155,6 +155,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     let status: Cluster = LazyCell::new(status::gather_patiently);
     let glance: Cluster = LazyCell::new(status::gather_briefly);
     explained.iter_mut().for_each(|one| add_remote_causes(&status, &glance, one));
+    explained.iter_mut().for_each(add_backup_advice);
     // The advice for any other problem would bring such a resource back.
     let removals = host::leftovers::removals(explained.iter().filter_map(|one| one.state.as_ref()));
     for problem in host::leftovers::problems(views, &leftover::deletions(None)).into_iter().chain(removals) {
@@ -177,6 +178,19 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     }
     explained.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(explained)
+}
+
+/// The lost nodes may have created a backup after this one was cut off, so its own record cannot tell.
+fn add_backup_advice(one: &mut Explained) {
+    for problem in &mut one.problems {
+        if let Some(at) = problem.forcing_remedy()
+            && matches!(backup::settings::read(&one.name), Ok(Some(_)))
+        {
+            let list =
+                format!("palisade backup list {}   # the last backup may be newer than this data", one.name);
+            problem.remedy.insert(at, list);
+        }
+    }
 }
 
 /// What the other nodes know. They are asked only if that is needed.

@@ -26,11 +26,8 @@ pub fn interrupted() -> Vec<Interrupted> {
             Kind::Backup if restore.is_recovery() => (RECOVER, Some(undo)),
             Kind::Backup => ("'palisade backup restore'", None),
         };
-        Interrupted {
-            what,
-            name: restore.volume,
-            remedy: [restore.command].into_iter().chain(undo).collect(),
-        }
+        let repeat = restore.command + &restore.node.map_or_default(|node| format!("   # on {node}"));
+        Interrupted { what, name: restore.volume, remedy: [repeat].into_iter().chain(undo).collect() }
     });
     let merges = intent::abandoned(merge::record::all, |merge| &merge.resource).into_iter().map(|merge| {
         let command = format!("palisade volume split-brain merge {}", merge.resource);

@@ -68,7 +68,9 @@ impl Args {
 
 pub fn run(args: &Args) -> Result<Finished> {
     let (name, options) = (&args.name, &args.options);
-    let request = Request { name, kind: Kind::Backup, label: &args.id, typed: &args.id, options };
+    let names_files = args.repository.is_given();
+    let request =
+        Request { name, kind: Kind::Backup, label: &args.id, typed: &args.id, names_files, options };
     if options.abandon {
         return restore::abandon(&request, &args.confirm(&request)?).map(|()| Finished::Fully);
     }

@@ -20,6 +20,9 @@ pub struct Restore {
     pub label: String,
     /// The command line that continues it.
     pub command: String,
+    /// The node that has the files which `command` names, if it names any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// Pacemaker promotes the volume, and a constraint keeps its users stopped instead.
     pub is_in_cluster: bool,
     /// A random ID for each interrupted run of the command, and last the one for this run.
@@ -47,9 +50,10 @@ impl Restore {
                 "'{volume}' is unavailable until it is fully cloned; continue with '{command}', or delete it"
             );
         }
+        let place = self.node.as_ref().map_or_default(|node| format!(" on {node}"));
         let alternative = if self.is_recovery() { ", or delete the volume and start again" } else { "" };
         anyhow!(
-            "'{volume}' is unavailable until {kind} '{label}' is fully restored; continue with '{command}'{alternative}"
+            "'{volume}' is unavailable until {kind} '{label}' is fully restored; continue with '{command}'{place}{alternative}"
         )
     }
 }

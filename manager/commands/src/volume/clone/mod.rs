@@ -116,7 +116,8 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let (origin, label) = (Origin::find(args, &view)?, args.label());
     let record =
-        Request { name, kind: Kind::Clone, label, typed: label, options: &options }.record(new, &facts)?;
+        Request { name, kind: Kind::Clone, label, typed: label, names_files: false, options: &options }
+            .record(new, &facts)?;
     let size = origin.bytes.next_multiple_of(new_volume::BLOCK_BYTES);
     if matches!(earlier, Earlier::Unfinished { .. }) {
         dry_run::stop(|| [format!("{new}: the interrupted clone would be completed")])?;

@@ -84,6 +84,8 @@ pub struct Request<'r> {
     pub label: &'r str,
     /// The label as it was typed, which may mean another backup when the command is repeated.
     pub typed: &'r str,
+    /// The command line names files of this node, such as a password.
+    pub names_files: bool,
     pub options: &'r Options,
 }
 
@@ -120,6 +122,7 @@ impl Request<'_> {
             kind: self.kind,
             label: self.label.to_owned(),
             command: format!("palisade {}", shlex::try_join(words.iter().map(String::as_str))?),
+            node: self.names_files.then(palisade_os::hostname),
             is_in_cluster: facts.iter().any(|(_, facts)| facts.is_in_cluster),
             runs: earlier.into_iter().chain([palisade_os::random_hex()?]).collect(),
         })

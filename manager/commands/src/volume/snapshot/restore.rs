@@ -26,7 +26,14 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let Named { name, label } = &args.snapshot;
-    let request = Request { name, kind: Kind::Snapshot, label, typed: label, options: &args.options };
+    let request = Request {
+        name,
+        kind: Kind::Snapshot,
+        label,
+        typed: label,
+        names_files: false,
+        options: &args.options,
+    };
     if !args.options.abandon {
         attempt::resume_anywhere();
     }
