@@ -15,7 +15,7 @@ export function nodes({ status }, view) {
 
 /** @param {import("./status.js").ClusterNode} node @returns {import("./widgets.js").Tone} */
 export function nodeTone(node) {
-    return ["down", "unfenced"].includes(node.state) ? "critical" : node.health;
+    return ["down", "left", "unfenced"].includes(node.state) ? "critical" : node.health;
 }
 
 /** @param {import("./status.js").Pool} pool */

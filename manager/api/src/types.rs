@@ -1,5 +1,6 @@
 //! The bodies of requests and responses.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use palisade_record::change::{Change, Progress};
@@ -24,6 +25,9 @@ pub struct Group {
     pub removed: bool,
     /// The members, by name.
     pub members: Vec<Member>,
+    /// The names of the nodes that were removed, and have not joined again.
+    #[serde(default)]
+    pub former_members: BTreeSet<String>,
     /// What is wrong with this node's manager.
     pub problems: Vec<String>,
     /// The names of the API tokens that are refused since the managers were restored from backups.

@@ -12,6 +12,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use anyhow::{Context, Result, anyhow};
 use palisade_inspect::lint::edits;
 use palisade_inspect::{doctor, report, status};
+use palisade_node::cluster::membership::Membership;
 use palisade_node::message::{HEARTBEAT_TIMEOUT, Task, for_wire};
 use palisade_node::restore;
 use palisade_node::restore::transfer::{self, Transfer};
@@ -104,6 +105,7 @@ impl Session {
             Task::Reserve(volumes) => serde_json::to_value(self.lock.reserve(volumes)?),
             Task::Manager(call) => return manager::send(&call),
             Task::Candidate => serde_json::to_value(manager::candidate()?),
+            Task::Membership => serde_json::to_value(Membership::of_this_node()?),
             Task::Compare(request) => {
                 serde_json::to_value(doctor::compare::respond(request.as_bytes(), None)?)
             }

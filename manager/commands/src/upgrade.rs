@@ -14,7 +14,7 @@ use palisade_os::{Deadline, file};
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{Node, Nodes, is_unsupported};
 use palisade_remote::operation::Holder;
-use palisade_remote::{attempt, catalog, discover, leftovers};
+use palisade_remote::{attempt, catalog, departed, discover, leftovers};
 use palisade_ui::{Errors, notice, outln};
 
 use crate::node::maintenance;
@@ -30,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub fn run(is_dry_run: bool) -> Result<()> {
     let names = discover::overviews().into_keys().collect();
     let nodes = Nodes::connect(&names, &Holder::new("upgrade"))?;
+    departed::refuse(&departed::from_cluster(&nodes)?)?;
     let mut reasons = Errors::default();
     let mut all: Vec<(String, Facts)> = Vec::new();
     for (node, facts) in nodes.results::<Facts>(&Task::Upgrade(local::Task::Inspect)) {

@@ -41,6 +41,8 @@ pub enum Task {
     Manager(palisade_api::call::Call<serde_json::Value>),
     /// Answer: [`Candidate`](super::manager::Candidate), if the node may join a group.
     Candidate,
+    /// Answer: [`Membership`](super::cluster::membership::Membership), if the node is in a cluster.
+    Membership,
     /// The request of `palisade doctor --answer`. Answer: its response.
     Compare(String),
     /// Answer: [`Facts`].

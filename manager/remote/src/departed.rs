@@ -1,49 +1,72 @@
 //! Finds the nodes that have moved on without this cluster, so that its commands leave them alone.
 //!
-//! Servers that were given up for lost may return, and still have the survivor in their configuration.
+//! Servers that were given up for lost may return, and still have the survivor in their configuration. A server may also be
+//! reused elsewhere before its old cluster has replaced it.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow};
-use palisade_node::cluster;
+use palisade_node::cluster::membership::Membership;
 use palisade_node::message::{Facts, Task};
 use palisade_ui::Errors;
 use palisade_volume::config::is_local;
 
-use crate::nodes::{Node, Nodes};
+use crate::nodes::{Node, Nodes, is_unsupported};
 
-/// Those that are in another cluster.
-pub fn from_cluster(nodes: &Nodes) -> BTreeSet<String> {
-    memberships(nodes).filter(|(_, is_member)| *is_member == Some(false)).map(|(node, _)| node).collect()
+pub const REASON: &str = "has left this cluster; see 'If most servers are lost' in nodes-reference.md";
+
+/// Where a node is that this node's cluster lists.
+enum Place {
+    Here,
+    Nowhere,
+    Elsewhere,
 }
 
-/// Those of a service's `members` that are in another cluster, or are in none and share its volume with other nodes now.
-pub fn from_service(nodes: &Nodes, name: &str, members: &[String]) -> BTreeSet<String> {
-    let has_other_peers = |node: &str| {
-        let task = Task::Inspect { name: name.to_owned(), disk: None };
-        let layout = nodes.get(node).and_then(|node| node.request::<Facts>(&task)).ok()?.volume?.ok()?;
-        Some(layout.main_site().hosts().iter().any(|host| !members.contains(host)))
-    };
-    let has_departed = |(node, is_member): &(String, Option<bool>)| {
-        members.contains(node) && is_member.map_or_else(|| has_other_peers(node) == Some(true), |is| !is)
-    };
-    memberships(nodes).filter(has_departed).map(|(node, _)| node).collect()
+/// Whether this node's cluster lists a node that is in another one.
+pub fn is_elsewhere(node: &Node) -> Result<bool> {
+    Ok(matches!(place(node)?, Place::Elsewhere))
+}
+
+/// Those that are in another cluster.
+pub fn from_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
+    select(nodes, is_elsewhere)
+}
+
+/// Also those that are in no cluster and have kept the volume of a service, which they may be using on their own.
+pub fn from_service(nodes: &Nodes, name: &str) -> Result<BTreeSet<String>> {
+    select(nodes, |node| match place(node)? {
+        Place::Here => Ok(false),
+        Place::Elsewhere => Ok(true),
+        Place::Nowhere => {
+            let facts: Facts = node.request(&Task::Inspect { name: name.to_owned(), disk: None })?;
+            // A reinstalled node gets its volumes before it rejoins.
+            Ok(facts.volume.is_some() && facts.unfinished.is_none())
+        }
+    })
 }
 
 /// Fails for each of these nodes.
 pub fn refuse(departed: &BTreeSet<String>) -> Result<()> {
-    let error =
-        |node| anyhow!("{node}: has left this cluster; see 'If most servers are lost' in nodes-reference.md");
-    departed.iter().map(error).collect::<Errors>().check()
+    departed.iter().map(|node| anyhow!("{node}: {REASON}")).collect::<Errors>().check()
 }
 
-/// [`cluster::Facts::is_in_cluster_of`] this node, for the others. It is also `None` if a node refuses to tell,
-/// which it does if another program owns its Corosync.
-fn memberships(nodes: &Nodes) -> impl Iterator<Item = (String, Option<bool>)> {
-    let task = Task::Cluster(cluster::Task::Inspect);
-    let own = Node::local().and_then(|node| node.request::<cluster::Facts>(&task)).ok();
-    let others = nodes.only(|node| !is_local(node)).results::<cluster::Facts>(&task);
-    others.into_iter().map(move |(node, facts)| {
-        (node, facts.ok().zip(own.as_ref()).and_then(|(facts, own)| facts.is_in_cluster_of(own)))
+fn select(nodes: &Nodes, has_left: impl Fn(&Node) -> Result<bool>) -> Result<BTreeSet<String>> {
+    let answers = nodes.sessions.iter().map(|node| Ok(has_left(node)?.then(|| node.name.clone())));
+    Ok(Errors::try_collect(answers)?.into_iter().flatten().collect())
+}
+
+fn place(node: &Node) -> Result<Place> {
+    // Only root can read the key, and only root can change a node.
+    let own = Membership::of_this_node().ok().flatten();
+    let Some(own) = own.filter(|own| !is_local(&node.name) && own.has(&node.name)) else {
+        return Ok(Place::Here);
+    };
+    Ok(match node.request::<Option<Membership>>(&Task::Membership) {
+        // While a new key is being copied, the nodes still list each other.
+        Ok(Some(theirs)) if theirs.is_same(&own) || theirs.has(&palisade_os::hostname()) => Place::Here,
+        Ok(Some(_)) => Place::Elsewhere,
+        Ok(None) => Place::Nowhere,
+        Err(why) if is_unsupported(&why) => Place::Here,
+        Err(why) => return Err(why),
     })
 }

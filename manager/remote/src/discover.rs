@@ -1,16 +1,19 @@
 //! Finds the nodes that belong together: those that share a volume or a cluster with this one, and theirs in turn.
+//!
+//! The search ends at a node that has [left this cluster](crate::departed), or it would join two clusters into one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use palisade_conf::hostnames_equal;
 use palisade_node::message::Task;
 use palisade_node::overview::Overview;
 use palisade_node::transport::CONNECT_TIMEOUT;
 use serde::de::DeserializeOwned;
 
+use crate::departed;
 use crate::nodes::{Node, Unreachable};
 
 /// The answer of each node, or why there is none.
@@ -49,6 +52,7 @@ pub fn ask_all<T: DeserializeOwned + Send + 'static>(
                 let node = session.insert(node);
                 node.request::<()>(&Task::Listen(None))?;
                 let _ = sender.send((name.clone(), Event::LoggedIn));
+                ensure!(!departed::is_elsewhere(node)?, departed::REASON);
                 node.request(&task)
             });
             let reason = |error: anyhow::Error| match error.downcast::<Unreachable>() {

@@ -60,6 +60,7 @@ fn is_harmless(task: &Task) -> bool {
         | Task::ProbePorts(_)
         | Task::Inspect { .. }
         | Task::Status { .. }
+        | Task::Membership
         | Task::Overview
         | Task::Report { .. }
         | Task::Pools

@@ -178,10 +178,17 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     for command in [
         "service delete db --delete-volume db",
         "service set db --allow 10.43.70.0/24",
+        "service convert db",
+        "service drill db",
         "cluster remove charlie",
+        "node replace charlie alice",
+        "upgrade",
     ] {
         fails(&lab, "bob", &format!("palisade {command}"), &["alice: has left this cluster"]);
     }
+    // The new cluster's nodes and volumes are not this one's to show or to change.
+    let seen = shell(&lab, "bob", "palisade status; palisade node remove alice --dry-run 2>&1").out;
+    assert!(seen.contains("has left this cluster") && !seen.contains("dave"), "{seen}");
     assert!(succeeds(&lab, "bob", "palisade service delete db 2>&1").contains("alice: skipped"));
     succeeds(&lab, "bob", "palisade cluster destroy palisade --yes");
     assert_eq!(succeeds(&lab, "alice", configuration), before);
@@ -253,6 +260,18 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     );
     assert_eq!(shell(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d").out, "");
     assert_eq!(healthy(&lab, "dave")["nodes"].as_array().unwrap().len(), 3);
+    let delete = "palisade volume delete kept --on alice,charlie,dave --yes";
+    fails(&lab, "bob", delete, &["this node was removed", "nothing was removed"]);
+
+    // Its old cluster still lists dave, which is in another one.
+    for (node, names) in [("bob", ["bob", "dave"]), ("dave", ["dave", "alice"])] {
+        let nodes = names.map(|name| format!("node {{\nname: {name}\nring0_addr: {name}\n}}\n")).concat();
+        let conf = format!("totem {{\ncluster_name: {node}\n}}\nnodelist {{\n{nodes}}}\n");
+        succeeds(&lab, node, &format!("echo '{conf}' >/etc/corosync/corosync.conf"));
+    }
+    let seen = shell(&lab, "bob", "palisade status").out;
+    assert!(seen.contains("dave: has left this cluster") && !seen.contains("kept"), "{seen}");
+    fails(&lab, "bob", "palisade upgrade", &["dave: has left this cluster"]);
 }
 
 #[test]

@@ -215,7 +215,7 @@ fn notes(status: &Status) -> Vec<String> {
     let absent: Vec<String> = status
         .nodes
         .iter()
-        .filter(|node| node.state == "down")
+        .filter(|node| matches!(node.state, "down" | "left"))
         .map(|node| format!(":{}", node.name))
         .collect();
     let mut problems: Vec<(_, Vec<&str>)> = Vec::new();

@@ -83,8 +83,9 @@ impl Plan {
         for server in &servers {
             match server.facts.is_in_cluster_of(&own.facts) {
                 Some(false) => reasons.push(anyhow!(
-                    "{}: is in another cluster; if that one is no longer needed, run 'palisade cluster destroy NAME' there first",
-                    server.name
+                    "{}: is in another cluster; if that one is no longer needed, run 'palisade cluster destroy {}' there first",
+                    server.name,
+                    server.conf.as_ref().map_or("NAME", Conf::name)
                 )),
                 None if server.name != *new => reasons.push(anyhow!(
                     "{0}: is not configured; run 'palisade node replace {0}' first",

@@ -207,7 +207,7 @@ fn adopted(args: &Args, members: &BTreeSet<String>, servers: &[Server]) -> Resul
                 theirs.name(),
                 listed(theirs.node_names())
             ));
-        } else if theirs.name() != conf.name() || facts.key != first.facts.key {
+        } else if facts.is_in_cluster_of(&first.facts) != Some(true) {
             reasons.push(anyhow!("{name}: its cluster name or authkey differs from that of {}", first.name));
         }
     }

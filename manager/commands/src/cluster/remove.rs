@@ -62,7 +62,10 @@ pub fn check(absent: &Absent, old: &str, joining: usize) -> Result<()> {
     let mut reasons: Errors = needed.map(|(node, reason)| anyhow!("{node}: {reason}")).collect();
     reasons.ok(check_fenced(old, &status));
     match staying.len() + joining {
-        ..2 => reasons.push(anyhow!("a cluster needs at least two nodes; use 'palisade cluster destroy NAME'")),
+        ..2 => reasons.push(anyhow!(
+            "a cluster needs at least two nodes; use 'palisade cluster destroy {}'",
+            conf.name()
+        )),
         2 if !fencing::has_device(&cib) => reasons.push(anyhow!(
             "two nodes would remain, and could not fence each other; first add another node, or a fence device"
         )),
@@ -79,7 +82,7 @@ pub fn execute(nodes: &Nodes, absent: &Absent, old: &str) -> Result<()> {
     reasons.ok(check_unused(&nodes.only(|node| node != old), &pacemaker.cib()?, &before, old));
     let conf = before.without_node(old)?;
     let nodes = &nodes.only(|node| node == old || conf.node_names().contains(node));
-    reasons.ok(departed::refuse(&departed::from_cluster(&nodes.only(|node| node != old))));
+    reasons.ok(departed::refuse(&departed::from_cluster(&nodes.only(|node| node != old))?));
     reasons.check()?;
 
     nodes.claim(None, &Parties::of_cluster(&nodes.only(|node| node != old)))?;

@@ -47,7 +47,7 @@ pub fn run(args: &Args) -> Result<()> {
         .any(|one| one.policy.is_some() && one.nodes.contains(old))
         .then(Group::read)
         .transpose()?;
-    let spares: Vec<String> = group.iter().flat_map(Group::up).collect();
+    let spares: Vec<String> = group.iter().flat_map(Group::up).filter(|node| node != old).collect();
     let site = Site::lock(&Vec::from_iter(spares.iter().map(String::as_str)), &format!("node remove {old}"))?;
     let members = Conf::member_names();
     // An interrupted command may have come as far as corosync.conf.

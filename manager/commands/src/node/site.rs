@@ -17,7 +17,7 @@ use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::relocation;
 use palisade_remote::view::View;
-use palisade_remote::{discover, dry_run};
+use palisade_remote::{departed, discover, dry_run};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::is_local;
 use palisade_volume::config::network::Network;
@@ -89,6 +89,8 @@ impl Site {
         }
         loop {
             let (nodes, lost) = Nodes::available(&names, &Holder::new(command))?;
+            // Only a needed node can be one: the search has counted the others as absent.
+            departed::refuse(&departed::from_cluster(&nodes)?)?;
             absent.retain(|node, _| !nodes.has(node));
             absent.extend(lost);
             let overviews: BTreeMap<String, Overview> =

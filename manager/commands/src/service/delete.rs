@@ -69,12 +69,14 @@ pub fn run(args: &Args) -> Result<()> {
         (Err(why), None) => bail!("{why}. After an interruption, run this on a node of its volume"),
     };
     let (nodes, absent) = lock(name, &members.iter().cloned().collect())?;
-    let departed = departed::from_service(&nodes, name, &members);
+    let departed = departed::from_service(&nodes, name)?;
+    // The record of a deletion would mark their copies as leftovers.
+    if args.delete_volume.is_some() {
+        departed::refuse(&departed).map_err(|why| {
+            Errors::from(why).and(anyhow!("'{name}' may still be in use; omit --delete-volume"))
+        })?;
+    }
     for node in &departed {
-        // The record of a deletion would mark that node's copy as a leftover.
-        if args.delete_volume.is_some() {
-            bail!("{node}: has left this cluster, and may still use '{name}'; omit --delete-volume");
-        }
         notice(&format!("{node}: skipped: it has left this cluster"));
     }
     let nodes = nodes.only(|node| !departed.contains(node));

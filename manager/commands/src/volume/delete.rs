@@ -14,7 +14,7 @@ use palisade_node::transport::CONNECT_TIMEOUT;
 use palisade_node::{manager, pending as stored};
 use palisade_record::operation::Outcome;
 use palisade_remote::enrol::Parties;
-use palisade_remote::nodes::Nodes;
+use palisade_remote::nodes::{Node, Nodes};
 use palisade_remote::view::{self, View, excludes_this_node, lock_holder, report_pending};
 use palisade_remote::{catalog, dry_run, leftovers, pending};
 use palisade_ui::text::listed;
@@ -179,6 +179,7 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(layout) = &layout {
         view::check_same_volume(layout, &facts)?;
         if !is_leftover && noted.is_none() {
+            check_not_former_member(&nodes, layout)?;
             check_all_named(args, layout, &targets)?;
         }
     }
@@ -262,6 +263,24 @@ fn reason_to_keep(
             .find(|(_, text)| !is_for_containers(text))
             .map(|(node, _)| format!("its file on {node} does not allow that")),
     })
+}
+
+/// Fails on a node that the volume's nodes have removed. Whoever deletes there most likely means its old copy.
+fn check_not_former_member(nodes: &Nodes, layout: &Layout) -> Result<()> {
+    if layout.hosts().iter().any(|host| is_local(host)) {
+        return Ok(());
+    }
+    let has_removed_it = |node: &&Node| {
+        layout.is_replica(&node.name)
+            && node
+                .manager(call::known_group())
+                .is_ok_and(|group| group.former_members.iter().any(|former| is_local(former)))
+    };
+    let Some(Node { name: node, .. }) = nodes.sessions.iter().find(has_removed_it) else { return Ok(()) };
+    bail!(
+        "this node was removed, and '{}' lives on without it; nothing was removed. To destroy all its data, run the command on {node}",
+        layout.name
+    )
 }
 
 /// Fails if `--on` names only some nodes of a volume that is intact. The command would then delete more than was named, or

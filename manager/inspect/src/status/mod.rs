@@ -22,6 +22,7 @@ use palisade_conf::hostnames_equal;
 use palisade_node::message::Task;
 use palisade_node::overview::Overview;
 use palisade_node::service::in_cluster::Service;
+use palisade_remote::departed;
 use palisade_remote::discover::{self, Answers, Timeouts};
 use palisade_volume::config::is_local;
 use palisade_volume::storage::Usage;
@@ -74,7 +75,7 @@ pub struct Status {
 pub struct Node {
     pub name: String,
     pub health: Health,
-    /// `up`, `maintenance`, `no-cluster`, `no-ssh`, `unfenced` or `down`.
+    /// `up`, `maintenance`, `no-cluster`, `no-ssh`, `unfenced`, `left` or `down`.
     pub state: &'static str,
     /// The command runs on it.
     pub local: bool,
@@ -231,6 +232,7 @@ impl Node {
         let is_member = in_cluster.is_some() || report.is_some_and(|report| report.is_in_cluster);
         let state = match (report, in_cluster) {
             (_, Some(node)) if node.is_unclean => "unfenced",
+            _ if answer.as_ref().is_err_and(|why| why == departed::REASON) => "left",
             (None, _) if reports.values().any(|report| report.sees.contains(name)) => "no-ssh",
             (None, _) => "down",
             (_, Some(node)) if node.is_standby => "maintenance",

@@ -1,6 +1,7 @@
 //! The part of `palisade cluster` that runs on each node. Every task is idempotent.
 
 pub mod corosync;
+pub mod membership;
 pub mod settings;
 pub mod watchdog;
 
@@ -22,6 +23,7 @@ use palisade_pacemaker::cib::xml::Element;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use self::membership::Membership;
 use crate::cib::{self, CIB_FILE};
 use crate::transport::{CONNECT_TIMEOUT, failure_reason, transport};
 use crate::{example, inventory, message, tool};
@@ -106,11 +108,9 @@ pub struct Facts {
 impl Facts {
     /// Whether it is in the cluster of `own`, by name and key. `None` if it is in no cluster.
     pub fn is_in_cluster_of(&self, own: &Self) -> Option<bool> {
-        let name = |facts: &Self| {
-            let conf = corosync::Conf::parse(facts.conf.as_deref()?).ok()?;
-            (!conf.is_placeholder()).then(|| conf.name().to_owned())
-        };
-        Some(Some(name(self)?) == name(own) && self.key == own.key)
+        let membership = |facts: &Self| Membership::new(facts.conf.as_deref()?, facts.key.as_deref());
+        let theirs = membership(self)?;
+        Some(membership(own).is_some_and(|own| own.is_same(&theirs)))
     }
 }
 
