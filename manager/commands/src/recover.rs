@@ -2,13 +2,12 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_node::backup::catalog::Backup;
-use palisade_node::backup::recover::{BEGUN, mark_running};
+use palisade_node::backup::recover::{BEGUN, Recovery};
 use palisade_node::backup::repository::{self, Repository};
-use palisade_node::backup::runtime_dir;
+use palisade_node::backup::{Task, runtime_dir};
 use palisade_node::cluster::corosync::Conf;
 use palisade_node::example::params::Address;
 use palisade_node::inventory;
-use palisade_node::message::Task;
 use palisade_node::restore::record;
 use palisade_node::service::files::File;
 use palisade_node::transport::CONNECT_TIMEOUT;
@@ -17,8 +16,9 @@ use palisade_plan::definition::{self, Definition, Volume};
 use palisade_plan::observed::Observed;
 use palisade_plan::planner::{Extras, QUORUM_OPTIONS};
 use palisade_plan::units::Size;
-use palisade_remote::nodes::Node;
+use palisade_remote::nodes::Nodes;
 use palisade_remote::{dry_run, operation};
+use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln, print};
 use palisade_volume::config::is_local;
 use palisade_volume::config::network::Network;
@@ -31,7 +31,7 @@ use crate::backup::latest::LATEST;
 use crate::backup::manifest::Manifest;
 use crate::backup::peers::Peers;
 use crate::backup::{self, Finished, warn_of_state};
-use crate::volume::restore::Options;
+use crate::volume::restore::{Options, command_line};
 
 /// Bring a volume and its service back on new servers
 ///
@@ -74,15 +74,15 @@ pub fn run(args: &Args) -> Result<Finished> {
         "the credentials are read more than once; put them into regular files"
     );
     // Without a restore, the volume of this name is not the one that was begun.
-    let begun: Option<String> =
+    let begun: Option<Recovery> =
         if restore::is_set(name) || record::has_ended(name) { BEGUN.read(name)? } else { None };
     // Another node may have begun it.
     let elsewhere = restore::read(name)?.filter(Restore::is_recovery);
-    let begun = elsewhere.map(|restore| restore.label).or(begun);
+    let begun = elsewhere.map(|restore| restore.label).or(begun.map(|begun| begun.backup));
     let exists = || {
         anyhow!(
-            "'{name}' already exists; if its recovery was interrupted, repeat the command on that node \
-             (see 'palisade config history {name}'); to replace its data, use 'palisade backup restore'"
+            "'{name}' already exists; if its recovery was interrupted, repeat the command on a node where \
+             'palisade explain {name}' reports that; to replace its data, use 'palisade backup restore'"
         )
     };
     ensure!(begun.is_some() || inventory::facts(name, None).volume.is_none(), exists());
@@ -109,7 +109,9 @@ pub fn run(args: &Args) -> Result<Finished> {
     let executor =
         Executor { wanted: &wanted, observed: &Observed::new(), force: true, former_owner: manifest.owner };
     if begun.is_none() {
-        ensure!(!observe::reachable(&wanted, "backup recover")?.contains_key(name), exists());
+        let observed = observe::reachable(&wanted, "backup recover")
+            .map_err(|why| Errors::from(why).and(other_nodes(&wanted)))?;
+        ensure!(!observed.contains_key(name), exists());
         executor.check(&apply::plan(&wanted, executor.observed, Extras::Keep)?.steps).map_err(|why| {
             let hint = args
                 .on
@@ -119,15 +121,13 @@ pub fn run(args: &Args) -> Result<Finished> {
         })?;
     }
     if args.dry_run {
+        warn_of_state(backup);
         notice(&format!("{name}: would be recovered from {}\n{}", backup.describe(), dry_run::Stopped));
         return Ok(Finished::Fully);
     }
-    let _running = mark_running(name);
+    let replicas = begin(args, &wanted, backup)?;
     let finished = match wanted.volumes.get(name).filter(|_| begun.is_none() || restore::is_set(name)) {
-        Some(volume) => {
-            BEGUN.write(name, &backup.id)?;
-            operation::end(args.restore(volume, backup))?
-        }
+        Some(volume) => operation::end(args.restore(volume, backup))?,
         None => {
             notice(&format!("{name}: the data was restored earlier, and is left as it is now"));
             warn_of_state(backup)
@@ -138,18 +138,39 @@ pub fn run(args: &Args) -> Result<Finished> {
         (apply::plan(&wanted, &observed, Extras::Keep)?.steps, Executor { observed: &observed, ..executor });
     executor.check(&steps)?;
     executor.run(&steps)?;
-    BEGUN.remove(name)?;
-    // One of them may have begun it. If that one is down, it asks for the command again, which changes nothing.
-    for host in wanted.volumes.values().flat_map(|volume| &volume.nodes).filter(|host| !is_local(host)) {
-        let task = Task::Backups(palisade_node::backup::Task::EndRecovery { name: name.clone() });
-        let _ = Node::connect(host, CONNECT_TIMEOUT).and_then(|node| node.request::<()>(&task));
-    }
+    // One that is down asks for the command again, which changes nothing.
+    replicas.survey::<()>(&Task::EndRecovery { name: name.clone() }.into(), &mut Errors::default());
     outln!("{name}: recovered from {}", backup.describe());
     wanted.services.get(name).iter().for_each(|service| warn_of_clients(name, service));
     notice(&format!(
         "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups stay until 'palisade backup delete', and 'restore' and 'verify' need their ID."
     ));
     Ok(finished)
+}
+
+/// Records the recovery on every replica, so that its last steps are not forgotten if this one is lost.
+fn begin(args: &Args, wanted: &Definition, backup: &Backup) -> Result<Nodes> {
+    let recovery = Recovery {
+        backup: backup.id.clone(),
+        command: command_line(&args.id, &backup.id)?,
+        node: palisade_os::hostname(),
+    };
+    let hosts = wanted.volumes.values().flat_map(|volume| volume.nodes.clone()).collect();
+    let (replicas, mut reasons) = Nodes::unlocked(&hosts, CONNECT_TIMEOUT);
+    replicas.survey::<()>(&Task::BeginRecovery { name: args.name.clone(), recovery }.into(), &mut reasons);
+    reasons.check().map(|()| replicas)
+}
+
+/// Some of the nodes may be defaults.
+fn other_nodes(wanted: &Definition) -> anyhow::Error {
+    let volumes = || wanted.volumes.values();
+    let (replicas, tiebreakers) =
+        (listed(volumes().flat_map(|one| &one.nodes)), listed(volumes().flat_map(|one| &one.tiebreakers)));
+    let vote =
+        if tiebreakers.is_empty() { String::new() } else { format!(", and its third vote on {tiebreakers}") };
+    anyhow!(
+        "the volume would be on {replicas}{vote}; choose others with --on and --tiebreaker, or replace a lost server with 'palisade node replace'"
+    )
 }
 
 /// The allowed clients are those of the original, and may not exist at this site.

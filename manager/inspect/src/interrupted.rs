@@ -18,8 +18,10 @@ pub fn interrupted() -> Vec<Interrupted> {
     let mut records = intent::abandoned_records();
     records.retain(|record| restores.iter().all(|restore| restore.volume != record.layout.name));
     let restores = restores.into_iter().map(|restore| {
-        let undo =
-            format!("palisade volume delete {}   # only to start again, as with other nodes", restore.volume);
+        let undo = format!(
+            "palisade volume delete {}   # only to start again on nodes that are all up",
+            restore.volume
+        );
         let (what, undo) = match restore.kind {
             Kind::Snapshot => ("'palisade snapshots restore'", None),
             Kind::Clone => ("'palisade volume clone'", None),
@@ -38,15 +40,12 @@ pub fn interrupted() -> Vec<Interrupted> {
             remedy: vec![command, undo],
         }
     });
-    let recoveries =
-        intent::abandoned(recover::unfinished, String::as_str).into_iter().map(|name| Interrupted {
-            what: RECOVER,
-            remedy: vec![format!(
-                "palisade backup recover {name}   # on {}, with the same options as before",
-                palisade_os::hostname()
-            )],
-            name,
-        });
+    let recoveries = intent::abandoned(recover::unfinished, |(name, _)| name).into_iter();
+    let recoveries = recoveries.map(|(name, recovery)| Interrupted {
+        what: RECOVER,
+        remedy: vec![format!("{}   # on {}", recovery.command, recovery.node)],
+        name,
+    });
     records
         .iter()
         .map(|record| Interrupted::of(&palisade_os::hostname(), record))
@@ -58,11 +57,10 @@ pub fn interrupted() -> Vec<Interrupted> {
 
 /// The commands that have to be repeated.
 pub fn interrupted_commands() -> Vec<Problem> {
-    let found = interrupted().into_iter();
-    let services = service::interrupted();
-    // The command of a service also finishes that of its volume.
-    let volumes = found.filter(|one| services.iter().all(|service| service.name != one.name));
-    let volumes: Vec<_> = volumes.collect();
+    let (mut volumes, mut services) = (interrupted(), service::interrupted());
+    // A recovery also finishes the command of its service, and that one the command of its volume.
+    services.retain(|service| !volumes.iter().any(|one| one.name == service.name && one.what == RECOVER));
+    volumes.retain(|one| services.iter().all(|service| service.name != one.name));
     services
         .into_iter()
         .chain(volumes)

@@ -160,18 +160,26 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     interrupt(&lab, "alice", &recover, "connecting the nodes");
     shows(&lab, "alice", "palisade explain", "'palisade backup recover' was interrupted");
     assert!(!shell(&lab, "alice", "palisade explain").out.contains("--force"));
-    // As on another replica, which has only the record of the restore.
-    succeeds(&lab, "alice", "rm /var/lib/palisade/backups/recoveries/web.json");
     interrupt(&lab, "alice", &recover, "[1/");
-    shows(&lab, "alice", "palisade explain", "palisade backup recover web");
+    for node in ["alice", "bob"] {
+        shows(
+            &lab,
+            node,
+            "palisade explain | grep 'palisade backup recover web .*--repository'",
+            "# on alice",
+        );
+    }
     // A command that is between two steps has not been interrupted.
     let pause = "until grep -qF '[1/' /tmp/said; do kill -0 $! || exit; done; kill -STOP $!";
     let paused = format!(": >/tmp/said; PALISADE_RESUME=no {recover} >/tmp/said 2>&1 & {pause}");
-    let explained = succeeds(&lab, "alice", &format!("{paused}; palisade explain; kill -KILL $!"));
+    let explained = succeeds(
+        &lab,
+        "alice",
+        &format!("{paused}; palisade explain; ssh bob palisade explain; kill -KILL $!"),
+    );
     assert!(!explained.contains("interrupted"), "{explained}");
-    let notes = "/var/lib/palisade/backups/recoveries";
-    succeeds(&lab, "alice", &format!("tar cP {notes} | ssh bob tar xP && {recover}"));
-    assert_eq!(succeeds(&lab, "bob", &format!("ls {notes}")), "");
+    succeeds(&lab, "alice", &recover);
+    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/palisade/backups/recoveries"), "");
     assert_eq!(succeeds(&lab, "bob", checksum), data);
     succeeds(&lab, "dave", "systemctl start palisade-manager");
     assert!(succeeds(&lab, "bob", "palisade export").contains("[volumes.web.snapshots]"));

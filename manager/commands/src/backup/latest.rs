@@ -6,7 +6,7 @@ use anyhow::{Error, Result, anyhow, ensure};
 use palisade_node::backup::catalog::{Backup, Catalog};
 use palisade_node::backup::identity::Ids;
 use palisade_node::backup::repository::Repository;
-use palisade_node::backup::{record, settings};
+use palisade_node::backup::{expire, record, settings};
 use palisade_os::clock::unix_millis;
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::load_layout;
@@ -24,6 +24,8 @@ pub struct Owner {
     is_configured: bool,
     /// It has no backup from before this time.
     since_ms: u64,
+    /// The time of the last good backup that its replicas have recorded, in seconds.
+    pub recorded: Option<u64>,
 }
 
 impl Owner {
@@ -36,6 +38,7 @@ impl Owner {
             hosts: load_layout(name).map_or_default(|layout| layout.hosts()),
             is_configured: settings.is_some(),
             since_ms: unused.map_or(0, |settings| settings.since.saturating_mul(1000)),
+            recorded: None,
         }
     }
 
@@ -69,7 +72,8 @@ impl Owner {
         } else {
             catalog.find(name, id)?
         };
-        if self.is_namesake(found) {
+        // The new volume of an interrupted recovery has the name of the original.
+        if self.is_namesake(found) && expire::needed_by(found).is_none() {
             notice(&format!(
                 "warning: backup {} is of another volume named '{name}', on {}",
                 found.id, found.node
@@ -79,6 +83,16 @@ impl Owner {
                 "{name}: ignoring {}, which is of another volume with this name, on {}",
                 later.describe(),
                 later.node
+            ));
+        }
+        let is_better = |other: &&&Backup| other.volume_id == found.volume_id && other.state.is_sound();
+        if let Some(better) =
+            named.iter().rfind(is_better).filter(|_| id == LATEST && !found.state.is_sound())
+        {
+            notice(&format!(
+                "{name}: the latest backup is {}; the last one without a known flaw is {}",
+                found.state.name(),
+                better.describe()
             ));
         }
         Ok(found)
@@ -98,6 +112,17 @@ impl Owner {
         let Some(&last) = candidates.last() else {
             return Err(self.refusal("this volume has no backup; those with its name may be of an earlier volume or of another cluster", named));
         };
+        // Servers that were replaced may have returned, with the volume's ID and its old data.
+        if !self.hosts.is_empty()
+            && !self.hosts.contains(&last.node)
+            && self.recorded.is_some_and(|time| time < last.time_ms / 1000)
+        {
+            let why = format!(
+                "{} has left this volume, and its replicas have no record of the last backup from there",
+                last.node
+            );
+            return Err(self.refusal(&why, &candidates));
+        }
         let may_be_later =
             |backup: &&Backup| backup.sequence.is_none() && backup.time_ms > last.time_ms.min(now_ms);
         // One from a node that has left the volume may be its own too.
@@ -151,6 +176,16 @@ mod tests {
         assert_eq!(latest(&owner, &[(None, "alice", 1), (other, "alice", 6)]), None);
         assert_eq!(latest(&owner, &[(None, "alice", 3), (None, "alice", 900)]), None);
         assert_eq!(latest(&owner, &[(None, "alice", 9), (own, "alice", 4)]), None);
+    }
+
+    #[test]
+    fn a_backup_from_a_former_node_is_the_latest_only_if_the_replicas_know_it() {
+        let (ids, hosts) = (["own".to_owned()].into(), ["alice".to_owned()].into());
+        let owner = Owner { ids, hosts, is_configured: true, recorded: Some(2), ..Owner::default() };
+        let own = Some("own");
+        assert_eq!(latest(&owner, &[(own, "alice", 1000), (own, "bob", 2500)]), Some(2500));
+        assert_eq!(latest(&owner, &[(own, "alice", 2000), (own, "bob", 3000)]), None);
+        assert_eq!(latest(&owner, &[(own, "bob", 3000), (own, "alice", 4000)]), Some(4000));
     }
 
     #[test]

@@ -61,7 +61,9 @@ impl Peers {
                 .filter_map(|(_, state)| state.ids)
                 .flatten(),
         );
-        let peers = Self { nodes, repository_id, success, owner: Owner::new(name, repository, ids) };
+        let mut owner = Owner::new(name, repository, ids);
+        owner.recorded = success.as_ref().and_then(|success| success.time);
+        let peers = Self { nodes, repository_id, success, owner };
         peers.share_damage();
         Ok(peers)
     }

@@ -45,6 +45,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use palisade_control::{Command, ScrubAction};
+use palisade_os::lock::Lock;
 use palisade_volume::engines::reply::call;
 use palisade_volume::store::Damaged;
 use serde::{Deserialize, Serialize};
@@ -145,7 +146,12 @@ pub enum Task {
         name: String,
         prune: bool,
     },
-    /// Forgets a recovery that another node has finished.
+    /// Records a recovery, which counts as running until the session ends.
+    BeginRecovery {
+        name: String,
+        recovery: recover::Recovery,
+    },
+    /// Forgets a recovery that has finished.
     EndRecovery {
         name: String,
     },
@@ -170,6 +176,7 @@ pub struct Bytes(pub Vec<u8>);
 pub struct Held {
     job: Option<Job>,
     repair: Option<Receiver<Result<()>>>,
+    recovery: Option<Lock>,
 }
 
 impl From<Bytes> for String {
@@ -246,6 +253,10 @@ impl Held {
             }
             Task::AwaitRepair => to_value(self.await_repair()?),
             Task::Record { name, record } => to_value(record::update(&name, record)?),
+            Task::BeginRecovery { name, recovery } => {
+                self.recovery = recover::begin(&name, &recovery)?;
+                Ok(Value::Null)
+            }
             Task::EndRecovery { name } => to_value(recover::BEGUN.remove(&name)?),
             Task::Expire { name, prune } => to_value(expire::expire(&name, prune)?),
         }?)
@@ -292,6 +303,7 @@ pub fn forget(name: &str) -> Result<()> {
     settings::store(name, None)?;
     job::stop_tracking(name)?;
     identity::remove(name)?;
+    recover::BEGUN.remove(name)?;
     record::remove(name)
 }
 

@@ -246,7 +246,7 @@ fn roll_back(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &Cre
     match undo() {
         Ok(()) if created.volume => anyhow!("rolled back; the service was not created"),
         Ok(()) => anyhow!(
-            "rolled back; the service was not created. The volume '{name}' is kept: to use it, omit --size and --on"
+            "rolled back; the service was not created. The volume '{name}' is kept, and 'palisade service create' without --size and --on uses it"
         ),
         Err(_) => anyhow!(
             "the service is incomplete. Repeat the command to continue, or run 'palisade service delete {name}'"

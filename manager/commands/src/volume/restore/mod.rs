@@ -108,12 +108,6 @@ pub type Check<'c> = &'c dyn Fn(&str) -> Result<()>;
 impl Request<'_> {
     /// The record of this run. `facts` are those of the nodes about `volume`.
     pub fn record(&self, volume: &str, facts: &[(String, Facts)]) -> Result<Restore> {
-        let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
-        // The stored command is printed as a hint, and must prompt for confirmation again.
-        let mut words: Vec<String> = words.filter(|word| word != "--yes").collect();
-        if let Some(word) = words.iter_mut().rfind(|word| *word == self.typed) {
-            self.label.clone_into(word);
-        }
         let earlier = facts.iter().filter_map(|(_, facts)| facts.restore.as_ref());
         let earlier: BTreeSet<String> = earlier.flat_map(|begun| begun.runs.clone()).collect();
         Ok(Restore {
@@ -121,12 +115,23 @@ impl Request<'_> {
             origin: self.name.to_owned(),
             kind: self.kind,
             label: self.label.to_owned(),
-            command: format!("palisade {}", shlex::try_join(words.iter().map(String::as_str))?),
+            command: command_line(self.typed, self.label)?,
             node: self.names_files.then(palisade_os::hostname),
             is_in_cluster: facts.iter().any(|(_, facts)| facts.is_in_cluster),
             runs: earlier.into_iter().chain([palisade_os::random_hex()?]).collect(),
         })
     }
+}
+
+/// The running command, with `label` in place of what was `typed` for it.
+pub fn command_line(typed: &str, label: &str) -> Result<String> {
+    let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
+    // It is printed as a hint, and must prompt for confirmation again.
+    let mut words: Vec<String> = words.filter(|word| word != "--yes").collect();
+    if let Some(word) = words.iter_mut().rfind(|word| *word == typed) {
+        label.clone_into(word);
+    }
+    Ok(format!("palisade {}", shlex::try_join(words.iter().map(String::as_str))?))
 }
 
 /// Asks for confirmation of a restore that overwrites volume `name`, and locks that.
