@@ -15,7 +15,7 @@
 //! | `metrics` | write the Prometheus text format |
 //! | [`mounts`] | read the mount table |
 //! | [`multicall`] | dispatch on the name of the program |
-//! | [`parallel`] | work on many items at a time |
+//! | [`parallel`] | work on many items at a time, or in the background |
 //! | [`program`] | find a program: the system's, or one of ours |
 //! | [`ssh`] | run a command on another node |
 //! | `systemd` | notify the service manager |

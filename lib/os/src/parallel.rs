@@ -1,6 +1,6 @@
 //! Works on many items at the same time, where the work is mostly waiting.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, mpsc};
 
 /// Beyond that, programs that start at once only take the processor from each other.
 const THREADS_MAX: usize = 16;
@@ -21,6 +21,13 @@ pub fn parallel_map<T: Send, R: Send>(items: Vec<T>, run: impl Fn(T) -> R + Sync
     });
     results.sort_by_key(|(at, _)| *at);
     results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Starts work that may hang. The caller decides how long to wait for its result.
+pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> mpsc::Receiver<T> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || sender.send(work()));
+    receiver
 }
 
 #[cfg(test)]

@@ -11,6 +11,9 @@ use nix::sys::socket::{getsockopt, sockopt};
 use palisade_control::{
     Client, ClientError, EngineRecord, Kernel, ResourceStatus, all_status, running_resources, runtime_dir,
 };
+use palisade_node::lock;
+use palisade_node::tool::POLL_INTERVAL;
+use palisade_os::Deadline;
 
 use crate::problem::{self, Problem};
 
@@ -51,6 +54,23 @@ pub fn survey(timeout: Duration) -> anyhow::Result<(Vec<ResourceStatus>, BTreeMa
         }
     }
     Ok((states, silent))
+}
+
+/// Whether a command may have suspended its I/O for a moment, as for a snapshot, a clone or a backup.
+pub fn is_paused(state: &ResourceStatus) -> bool {
+    state.suspended_user && lock::busy_volumes()(&state.name)
+}
+
+/// Reads again until nothing [`is_paused`], so that a pause is reported only if it lasts.
+pub fn unpaused<T>(timeout: Duration, read: impl Fn() -> T, has_pause: impl Fn(&T) -> bool) -> T {
+    let deadline = Deadline::after(timeout);
+    loop {
+        let found = read();
+        if deadline.is_over() || !has_pause(&found) {
+            return found;
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
 }
 
 /// The engines that listen in a folder.

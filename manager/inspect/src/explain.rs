@@ -12,13 +12,14 @@ use palisade_control::{
 use palisade_node::service::in_cluster::Service;
 use palisade_node::{backup, leftover};
 use palisade_os::error::report;
+use palisade_os::parallel::in_background;
 use palisade_remote::catalog;
 use palisade_ui::errln;
 use palisade_volume::config::{is_local, this_host};
 use palisade_volume::guard;
 use serde::Serialize;
 
-use crate::engines::{Answer, Engines, of_kernel};
+use crate::engines::{Answer, Engines, is_paused, of_kernel, unpaused};
 use crate::guarantee::{self, Missing};
 use crate::host::{self, boot, devices, exports, files, links, pools, schedules, space};
 use crate::interrupted::interrupted_commands;
@@ -114,7 +115,12 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     let mut names: BTreeSet<String> = with_engine.into_iter().chain(configured.iter().cloned()).collect();
     names.retain(|name| is_wanted(name) && !of_kernel.iter().any(|known| known.name == *name));
     let voted = tiebreaker::resources();
-    for (name, answer) in engines.answers(names) {
+    let answers = unpaused(
+        STATUS_TIMEOUT,
+        || engines.answers(names.clone()),
+        |answers| answers.values().any(|answer| matches!(answer, Answer::Runs(state) if is_paused(state))),
+    );
+    for (name, answer) in answers {
         explained.push(match answer {
             Answer::Runs(status) => runs(&status),
             Answer::Silent(problem) => broken(&name, problem, true),
@@ -306,7 +312,7 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     };
     let disks = running.iter().any(has_lost_disk).then(|| pools::disks(&views));
     // LVM waits for the very disk that hangs.
-    let usage = status::local::in_background(move || disks.map_or_default(|disks| pools::usage(&disks)));
+    let usage = in_background(move || disks.map_or_default(|disks| pools::usage(&disks)));
     let usage = usage.recv_timeout(POOLS_TIMEOUT).unwrap_or_default();
     let pacemaker = host::pacemaker::Configuration::load();
     for one in explained.iter_mut().filter(|one| is_troubled(one)) {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use palisade_conf::view::HostView;
 use palisade_control::{ResourceStatus, tiebreaker};
 
+use crate::engines::{is_paused, survey, unpaused};
 use crate::host::pools;
 use report::Finding;
 
@@ -58,7 +59,12 @@ pub fn run(file: Option<&str>, asks_peers: bool) -> Vec<Finding> {
 
 /// What both engines say. An engine that does not answer is a finding, and its resource is not examined further.
 fn running(views: &mut Vec<HostView>, findings: &mut Vec<Finding>) -> Vec<ResourceStatus> {
-    let (states, silent) = super::engines::survey(STATUS_TIMEOUT).unwrap_or_else(|error| {
+    let found = unpaused(
+        STATUS_TIMEOUT,
+        || survey(STATUS_TIMEOUT),
+        |found| found.iter().flat_map(|(states, _)| states).any(is_paused),
+    );
+    let (states, silent) = found.unwrap_or_else(|error| {
         let text = format!("cannot read resource status: {error}.");
         let remedy = "journalctl -b -u 'palisaded@*'   # shows why the engine is not responding";
         findings.push(Finding::error("engine", "", text).remedy(remedy));

@@ -1,7 +1,6 @@
 //! What a node reports about itself. The report has no secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc;
 use std::time::Duration;
 
 use palisade_conf::{Config, HostView};
@@ -14,9 +13,9 @@ use palisade_node::intent::being_created;
 use palisade_node::overview::Overview;
 use palisade_node::pacemaker::{Call, Tool};
 use palisade_node::service::in_cluster::Service;
-use palisade_node::tool::POLL_INTERVAL;
-use palisade_node::{cib, fence, leftover, lock, manager, pending};
+use palisade_node::{cib, fence, leftover, manager, pending};
 use palisade_os::Deadline;
+use palisade_os::parallel::in_background;
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Failure;
@@ -30,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::readiness;
 use super::service::{self, Row};
-use crate::engines::{Answer, Engines, of_kernel};
+use crate::engines::{Answer, Engines, is_paused, of_kernel, unpaused};
 use crate::host::{self, boot, devices, exports, leftovers, links, pools, records, schedules, space};
 use crate::interrupted;
 use crate::problem::{self, Problem};
@@ -246,7 +245,11 @@ pub fn report(timeout: Duration) -> Report {
     let disks = pools::disks(&views);
     let usage =
         in_background(move || (pools::usage(&disks), pools::unmounted(&disks), pools::lost_disks(&disks)));
-    let mut resources = unpaused_resources(&views, timeout);
+    let mut resources = unpaused(
+        timeout / 2,
+        || resources(&views, timeout),
+        |all| all.iter().filter_map(|one| one.state.as_ref()).any(is_paused),
+    );
     // Each would count as a second volume of its name, and an unavailable one.
     for removal in leftovers::removals(resources.iter().filter_map(|resource| resource.state.as_ref())) {
         if let Some(index) = resources.iter().position(|resource| removal.is_about(&resource.name)) {
@@ -363,27 +366,6 @@ pub fn report(timeout: Duration) -> Report {
         is_in_cluster,
         cluster,
         problems,
-    }
-}
-
-/// The thread is not joined, so that work which hangs holds up nobody.
-pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> mpsc::Receiver<T> {
-    let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || sender.send(work()));
-    receiver
-}
-
-/// A snapshot, a clone or a backup suspends I/O for a moment. That is reported only if it lasts.
-fn unpaused_resources(views: &[HostView], timeout: Duration) -> Vec<Resource> {
-    let deadline = Deadline::after(timeout / 2);
-    loop {
-        let all = resources(views, timeout);
-        let mut paused =
-            all.iter().filter(|one| one.state.as_ref().is_some_and(|state| state.suspended_user));
-        if deadline.is_over() || !paused.any(|one| lock::busy_volumes()(&one.name)) {
-            return all;
-        }
-        deadline.sleep(POLL_INTERVAL);
     }
 }
 
