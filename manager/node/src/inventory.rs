@@ -90,15 +90,16 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         is_held: holders::is_held(name),
         needs_majority: cib.as_ref().is_some_and(cib::has_fence_agent),
         cluster_nodes: Conf::member_names(),
-        is_in_cluster: cib.is_some_and(|cib| !cib.promotables_of_drbd(name).is_empty()),
+        is_in_cluster: cib.as_ref().is_some_and(|cib| !cib.promotables_of_drbd(name).is_empty()),
         networks: networks(),
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
         dead_mount: device.as_ref().and_then(|device| filesystem::dead_mount(device, || !serves_io(name))),
         is_mounted: mount.is_some(),
-        data_outside: mount
-            .filter(|_| serves_io(name))
-            .and_then(|mount| outside::not_copied(&mount.mount_point)),
+        data_outside: match mount {
+            Some(mount) => serves_io(name).then(|| outside::not_copied(&mount.mount_point)).flatten(),
+            None => cib.and_then(|cib| outside::when_stopped(&cib, name)),
+        },
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),
@@ -112,6 +113,15 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
 fn serves_io(name: &str) -> bool {
     let state = palisade_control::bundled_status(name, Duration::from_secs(1));
     state.ok().flatten().is_some_and(|state| !state.suspended())
+}
+
+/// The disks of this name that have metadata but no resource, such as one that a replaced node has kept.
+pub fn unused_disks(name: &str) -> Vec<Disk> {
+    let (Ok(config), Ok(pools)) = (load(&FileSource), storage::all()) else { return Vec::new() };
+    let disks = pools.into_values().map(|pool| Disk { pool, name: name.to_owned() });
+    let is_unused =
+        |path: &Path| storage::superblock(path).is_some() && users(config.as_ref(), path).is_empty();
+    disks.filter(|disk| is_unused(&disk.path())).collect()
 }
 
 /// The file that `create` writes.

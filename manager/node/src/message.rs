@@ -476,7 +476,7 @@ pub struct Facts {
     /// A file system on the volume is mounted there.
     #[serde(default)]
     pub is_mounted: bool,
-    /// See [`crate::service::outside::not_copied`].
+    /// See [`crate::service::outside::not_copied`] and [`crate::service::outside::when_stopped`].
     #[serde(default)]
     pub data_outside: Option<String>,
     /// The size of [`DiskRequest::former`], if it still has metadata and no resource uses it.

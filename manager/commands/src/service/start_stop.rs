@@ -81,6 +81,9 @@ pub fn stop(args: &Args) -> Result<()> {
     let pacemaker = Pacemaker(&local);
     let (service, before) = (Service::find(&pacemaker.cib()?, &args.name)?, pacemaker.quorate_status()?);
     service.check_managed(&before)?;
+    if let Some(node) = service.runs_on(&before) {
+        service::outside::record(pacemaker, &service, node)?;
+    }
     service.release_hold(pacemaker)?;
     service.set_role(pacemaker, &service.group, "Stopped")?;
     service.wait(pacemaker, &before, "stop", |status| (!service.is_active(status)).then_some(()))?;

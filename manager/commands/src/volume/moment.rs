@@ -53,7 +53,9 @@ fn stop_writes(View { nodes, layout, facts, .. }: &View, label: &str) -> Result<
             at.display()
         ));
     }
-    for (node, why) in facts.iter().filter_map(|(node, facts)| Some((node, facts.data_outside.as_ref()?))) {
+    if let Some((node, why)) =
+        facts.iter().find_map(|(node, facts)| Some((node, facts.data_outside.as_ref()?)))
+    {
         notice(&format!("warning: {node}: {why}, so this copy lacks that data"));
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);

@@ -18,7 +18,8 @@ use super::kind::{self, Kind};
 use super::native::{self, Link};
 use super::requirements::Question;
 use super::settings::Settings;
-use super::{failed_starts, hold, nfs};
+use super::{failed_starts, hold, nfs, outside};
+use crate::cib::meta;
 use crate::example::params::Address;
 use crate::example::{catalogue, volume};
 
@@ -70,6 +71,8 @@ pub struct Service {
     pub banned: Vec<String>,
     /// See [`failed_starts::of`].
     pub failed_starts: BTreeMap<String, String>,
+    /// The node on which it had data [`outside`] its volume when `palisade service stop` last ran.
+    pub data_outside_on: Option<String>,
     /// It is meant to be stopped.
     pub is_stopped: bool,
     /// A member uses one of [`native::AGENTS`].
@@ -136,6 +139,7 @@ impl Service {
             unplugged: Link::of(name).unplugged(cib),
             has_native_agents: group.named("primitive").any(is_native),
             failed_starts: failed_starts::of(group),
+            data_outside_on: meta(group, outside::ATTRIBUTE).map(str::to_owned),
             is_held: hold::exists(cib, id),
             link: Some(Link::of(name)).filter(is_loaded),
             banned: locations.filter(is_ban).filter_map(|ban| ban.get("node")).map(str::to_owned).collect(),

@@ -10,7 +10,11 @@ use palisade_os::mounts::{self, Mount};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 
+use super::in_cluster::Service;
 use crate::cib;
+
+/// The meta attribute for [`Service::data_outside_on`].
+pub const ATTRIBUTE: &str = "palisade-data-outside";
 
 /// An `.isl` file has one path.
 const LINK_BYTES_MAX: u64 = 4096;
@@ -27,6 +31,12 @@ pub fn left_behind(root: &Path) -> Option<String> {
 /// The same for a snapshot or a backup, which also lacks what is on a second volume.
 pub fn not_copied(root: &Path) -> Option<String> {
     find(root, |_| false)
+}
+
+/// The same for the unmounted volume of a service, as far as its last stop has recorded it.
+pub fn when_stopped(cib: &Cib, name: &str) -> Option<String> {
+    let node = Service::find(cib, name).ok().filter(|service| service.is_stopped)?.data_outside_on?;
+    Some(format!("'{name}' had data outside its volume on {node} when it was stopped"))
 }
 
 /// `is_covered` judges the other file systems.
@@ -75,17 +85,18 @@ fn is_volume(mount: &Mount) -> bool {
     })
 }
 
-/// Each link with its target: a database, a tablespace or one of [`POSTGRESQL_PARTS`], and anything of MariaDB, such as a table
+/// Each link with its target: a database, a table, a tablespace or one of [`POSTGRESQL_PARTS`], and anything of MariaDB, such as a table
 /// with a `DATA DIRECTORY`.
 fn links(root: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
     let (postgresql, mariadb) = (root.join("postgresql"), root.join("mysql"));
     let tables = entries(mariadb.clone()).flat_map(move |schema| entries(schema.path()));
-    let databases = entries(postgresql.join("base")).filter(|entry| entry.file_name() != "pgsql_tmp");
-    let all =
-        entries(postgresql.join("pg_tblspc")).chain(databases).chain(entries(mariadb.clone())).chain(tables);
+    let databases = || entries(postgresql.join("base")).filter(|entry| entry.file_name() != "pgsql_tmp");
+    let relations = databases().flat_map(move |database| entries(database.path()));
+    let of_postgresql = entries(postgresql.join("pg_tblspc")).chain(databases()).chain(relations);
+    let all = of_postgresql.chain(entries(mariadb.clone())).chain(tables);
     let is_link = |entry: &fs::DirEntry| {
-        entry.file_type().is_ok_and(|kind| kind.is_symlink()) || is_innodb_link(&entry.path())
+        entry.file_type().is_ok_and(|kind| kind.is_symlink()) || is_innodb_link(entry.file_name().as_ref())
     };
     let parts = POSTGRESQL_PARTS.map(|part| postgresql.join(part));
     let found = all.filter(is_link).map(|entry| entry.path());
@@ -133,14 +144,21 @@ mod tests {
         symlink("/fast/space", at("postgresql/pg_tblspc/16384")).unwrap();
         symlink("../wal", at("postgresql/pg_wal")).unwrap();
         symlink("/fast/16385", at("postgresql/base/16385")).unwrap();
+        symlink("/fast/table", at("postgresql/base/1/16397")).unwrap();
         symlink("/fast/archive", at("mysql/archive")).unwrap();
         symlink("/tmp", at("postgresql/base/pgsql_tmp")).unwrap();
         symlink("/var/log", at("postgresql/log")).unwrap();
         let mut found = Vec::from_iter(links(directory.path()).map(|(_, target)| target));
-        let mut expected =
-            ["/fast/old.MYD", "/fast/shop/orders.ibd", "/fast/space", "/fast/16385", "/fast/archive"]
-                .map(PathBuf::from)
-                .to_vec();
+        let mut expected = [
+            "/fast/old.MYD",
+            "/fast/shop/orders.ibd",
+            "/fast/space",
+            "/fast/16385",
+            "/fast/table",
+            "/fast/archive",
+        ]
+        .map(PathBuf::from)
+        .to_vec();
         expected.push(at("postgresql/../wal"));
         found.sort();
         expected.sort();

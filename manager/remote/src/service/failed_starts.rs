@@ -1,13 +1,13 @@
 //! Remembers that a service has failed to start on a node, until it has run there.
 
 use anyhow::Result;
-use palisade_node::pacemaker::Tool;
 use palisade_node::service::failed_starts::{PREFIX, current};
 use palisade_node::service::in_cluster::Service;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 use palisade_ui::Errors;
 
+use super::Control;
 use crate::nodes::Node;
 use crate::pacemaker::Pacemaker;
 
@@ -15,18 +15,14 @@ use crate::pacemaker::Pacemaker;
 pub fn update(pacemaker: Pacemaker<'_>, service: &Service, status: &Status) -> Result<()> {
     let now = current(service, status);
     for (node, why) in now.iter().filter(|(node, why)| service.failed_starts.get(*node) != Some(why)) {
-        edit(pacemaker, service, &["--set-parameter", &format!("{PREFIX}{node}"), "--parameter-value", why])?;
+        service.set_meta(pacemaker, &format!("{PREFIX}{node}"), Some(why))?;
     }
     let mut outdated = service.failed_starts.keys().filter(|node| !now.contains_key(*node));
     outdated.try_for_each(|node| forget(pacemaker, service, node))
 }
 
 pub fn forget(pacemaker: Pacemaker<'_>, service: &Service, node: &str) -> Result<()> {
-    edit(pacemaker, service, &["--delete-parameter", &format!("{PREFIX}{node}")])
-}
-
-fn edit(pacemaker: Pacemaker<'_>, service: &Service, change: &[&str]) -> Result<()> {
-    pacemaker.run(Tool::CrmResource, &[&["--resource", &service.group, "--meta"], change].concat()).map(drop)
+    service.set_meta(pacemaker, &format!("{PREFIX}{node}"), None)
 }
 
 /// Each manager runs this more often than failures expire.

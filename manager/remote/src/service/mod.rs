@@ -4,6 +4,7 @@ pub mod failed_starts;
 pub mod hold;
 pub mod logs;
 mod migration;
+pub mod outside;
 pub mod placement;
 pub mod relocation;
 pub mod sessions;
@@ -22,6 +23,9 @@ pub trait Control {
     fn release_hold(&self, pacemaker: Pacemaker<'_>) -> Result<()>;
 
     fn set_role(&self, pacemaker: Pacemaker<'_>, id: &str, role: &str) -> Result<()>;
+
+    /// Sets a meta attribute of its group, or deletes it.
+    fn set_meta(&self, pacemaker: Pacemaker<'_>, name: &str, value: Option<&str>) -> Result<()>;
 
     /// Makes Pacemaker forget the failures, so that it tries every node again.
     fn clear_failures(&self, pacemaker: Pacemaker<'_>, status: &Status) -> Result<()>;
@@ -49,6 +53,15 @@ impl Control for Service {
 
     fn set_role(&self, pacemaker: Pacemaker<'_>, id: &str, role: &str) -> Result<()> {
         let args = ["--resource", id, "--meta", "--set-parameter", "target-role", "--parameter-value", role];
+        pacemaker.run(Tool::CrmResource, &args).map(drop)
+    }
+
+    fn set_meta(&self, pacemaker: Pacemaker<'_>, name: &str, value: Option<&str>) -> Result<()> {
+        let mut args = vec!["--resource", &self.group, "--meta"];
+        match value {
+            Some(value) => args.extend(["--set-parameter", name, "--parameter-value", value]),
+            None => args.extend(["--delete-parameter", name]),
+        }
         pacemaker.run(Tool::CrmResource, &args).map(drop)
     }
 

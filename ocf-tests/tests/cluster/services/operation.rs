@@ -78,8 +78,14 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         let printed = shell(&lab, "alice", &format!("palisade backup {command} db 2>&1; echo exit $?")).out;
         assert!(printed.contains("is partial") && printed.ends_with("exit 3\n"), "{printed}");
     };
+    assert!(succeeds(&lab, "bob", "palisade service stop db 2>&1").contains("lack that data"));
     is_partial("create");
-    succeeds(&lab, "alice", "palisade service stop db");
+    // As if Pacemaker had stopped it.
+    succeeds(
+        &lab,
+        "bob",
+        "crm_resource --resource service_db --meta --delete-parameter palisade-data-outside",
+    );
     is_partial("create");
     is_partial("verify");
     assert_eq!(succeeds(&lab, "alice", "palisade backup list db").matches("partial").count(), 2);
@@ -111,6 +117,7 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         "db: ",
     );
     is_partial("create");
+    shows(&lab, "alice", "palisade backup verify db 2>&1", "the last one without a known flaw is backup");
     sql("drop tablespace more");
     succeeds(&lab, "alice", "pcs resource delete more --force && palisade backup create db");
     healthy(&lab, "bob");
