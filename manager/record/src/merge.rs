@@ -9,10 +9,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::Change;
+use crate::deletion::Deletion;
 use crate::job::Job;
 use crate::node::{Node, Settings};
-use crate::record::{Object, Version};
-use crate::volume::Volume;
+use crate::record::{Object, Version, key};
+use crate::volume::{self, Volume};
 use crate::{Draft, Kind, Record};
 
 /// Adds to a transaction what `theirs` has changed.
@@ -42,7 +43,28 @@ pub fn merge(draft: &mut Draft<'_>, theirs: &Record) {
             _ => drop(draft.transaction.writes.insert(key.clone(), Some(other.clone()))),
         }
     }
+    for (deletion, volume) in survivors(ours, theirs).into_iter().chain(survivors(theirs, ours)) {
+        draft.transaction.writes.insert(key::<Deletion>(&deletion.id()), None);
+        draft.put(&volume);
+    }
     draft.transaction.merged = theirs.position.seen.clone();
+}
+
+/// The volumes that have got new nodes in `kept` while `other` deleted them. Only the old copies are gone then, as when lost
+/// servers have returned, and the deletion must not make leftovers of the others.
+fn survivors(kept: &Record, other: &Record) -> Vec<(Deletion, Volume)> {
+    fn is_news<K: Kind>(object: &K, from: &Record, to: &Record) -> bool {
+        from.objects.get(&key::<K>(&object.id())).is_some_and(|one| !to.position.seen.has(one.modified))
+    }
+    let survivor = |deletion: Deletion| {
+        let found = volume::named(kept, &deletion.name).into_iter().find(|volume| {
+            volume.identity.as_ref().is_none_or(|identity| deletion.identities.contains(identity))
+                && !volume.nodes.is_subset(&deletion.nodes)
+                && is_news(volume, kept, other)
+        })?;
+        Some((deletion, found))
+    };
+    other.list().filter(|deletion| is_news(deletion, other, kept)).filter_map(survivor).collect()
 }
 
 /// Returns what several copies know together. It needs no majority, and is only for reading.
@@ -87,7 +109,7 @@ mod tests {
 
     use super::*;
     use crate::change::{self, Progress};
-    use crate::volume::{self, Edit, Policy, Update};
+    use crate::volume::{Edit, Policy, Update};
 
     /// A record, and the events that have reached it by any path.
     #[derive(Clone, Default)]
@@ -156,6 +178,41 @@ mod tests {
         assert!(web.tags_conflict);
         let set = |draft: &mut Draft<'_>| volume::set_tags(draft, "web", &web.id, &web.tags, &web.tags);
         assert!(!record.update(Version { writer: 1, counter: 4 }, set).unwrap().unwrap().tags_conflict);
+    }
+
+    #[test]
+    fn a_deletion_spares_a_volume_that_has_continued_on_new_nodes() {
+        let mut old = Record::default();
+        edit(&mut old, 1, |web| {
+            (web.identity, web.nodes) = (Some("same".into()), ["a".into(), "b".into()].into())
+        });
+        let deleted = |mut record: Record| {
+            let edit = Edit::Destroy { identities: ["same".into()].into(), change: None };
+            let update = Update { name: "web".into(), among: ["b".into()].into(), edit };
+            record.update(Version { writer: 2, counter: 9 }, |draft| volume::update(draft, &update)).unwrap();
+            record
+        };
+        let changed = |change: fn(&mut Volume)| {
+            let mut record = old.clone();
+            edit(&mut record, 1, change);
+            record
+        };
+        let continued = changed(|web| web.nodes = ["a".into(), "c".into()].into());
+        let moved = changed(|web| web.nodes = ["b".into(), "c".into()].into());
+        for (one, other, survives) in [
+            (&continued, deleted(old.clone()), true),
+            // The removed servers have discarded their record.
+            (&continued, deleted(Record::default()), true),
+            (&changed(|web| web.protected = true), deleted(old.clone()), false),
+            // A node was restored from before the move.
+            (&old, deleted(moved), false),
+        ] {
+            for sides in [[one, &other], [&other, one]] {
+                let united = union(sides);
+                assert_eq!(united.list::<Deletion>().count(), usize::from(!survives));
+                assert_eq!(volume::named(&united, "web").len(), usize::from(survives));
+            }
+        }
     }
 
     #[test]

@@ -175,7 +175,7 @@ impl Record {
     }
 }
 
-fn key<K: Kind>(id: &str) -> String {
+pub(crate) fn key<K: Kind>(id: &str) -> String {
     format!("{}{id}", K::PREFIX)
 }
 

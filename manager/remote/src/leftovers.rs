@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow};
+use palisade_conf::hostnames_equal;
 use palisade_node::leftover::{deletions, describe};
+use palisade_node::manager;
 use palisade_node::message::Task;
 use palisade_node::pending::Task as Step;
 use palisade_record::deletion::Deletion;
@@ -25,10 +27,14 @@ pub fn destruction(nodes: &Nodes, name: &str, change: Option<&str>) -> entry::Ed
     entry::Edit::Destroy { identities, change: change.map(str::to_owned) }
 }
 
-/// The nodes that have a leftover of this name. All are asked for the deletions, because a restored node has an old record.
+/// The nodes that have a leftover of this name. All members are asked for the deletions, because a restored node has an old record.
 pub fn find(nodes: &Nodes, name: &str) -> BTreeSet<String> {
     let task = Task::Pending(Step::Deletions(name.to_owned()));
-    let theirs = nodes.survey::<Vec<Deletion>>(&task, &mut Errors::default());
+    // Another group may have deleted its own copies of a volume that lives on in this one.
+    let members = manager::known_members();
+    let trusted =
+        nodes.only(|node| members.len() < 2 || members.iter().any(|one| hostnames_equal(one, node)));
+    let theirs = trusted.survey::<Vec<Deletion>>(&task, &mut Errors::default());
     let all = theirs.into_iter().flat_map(|(_, deletions)| deletions).chain(deletions(Some(name)));
     among(nodes, name, &Vec::from_iter(all))
 }
