@@ -25,7 +25,7 @@ pub struct Group {
     pub removed: bool,
     /// The members, by name.
     pub members: Vec<Member>,
-    /// The names of the nodes that were removed, and have not joined again.
+    /// The fingerprints of the nodes that were removed.
     #[serde(default)]
     pub former_members: BTreeSet<String>,
     /// What is wrong with this node's manager.

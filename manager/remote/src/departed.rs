@@ -13,9 +13,9 @@ use palisade_volume::config::is_local;
 
 use crate::nodes::{Node, Nodes, is_unsupported};
 
-pub const REASON: &str = "has left this cluster; see 'If most servers are lost' in nodes-reference.md";
+pub const REASON: &str = "has left this cluster. If it has replaced these servers, stop their services at once; see 'If most servers are lost' in nodes-reference.md";
 
-/// Where a node is that this node's cluster lists.
+/// In which cluster a node is.
 enum Place {
     Here,
     Nowhere,
@@ -24,7 +24,8 @@ enum Place {
 
 /// Whether this node's cluster lists a node that is in another one.
 pub fn is_elsewhere(node: &Node) -> Result<bool> {
-    Ok(matches!(place(node)?, Place::Elsewhere))
+    let own = own_cluster().filter(|own| own.has(&node.name));
+    Ok(matches!(place(node, own.as_ref())?, Place::Elsewhere))
 }
 
 /// Those that are in another cluster.
@@ -32,9 +33,12 @@ pub fn from_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
     select(nodes, is_elsewhere)
 }
 
-/// Also those that are in no cluster and have kept the volume of a service, which they may be using on their own.
-pub fn from_service(nodes: &Nodes, name: &str) -> Result<BTreeSet<String>> {
-    select(nodes, |node| match place(node)? {
+/// Those of a service's `members` that are in another cluster, or are in none and may be using its volume on their own.
+///
+/// A service still names a node that was taken out of the cluster without it.
+pub fn from_service(nodes: &Nodes, name: &str, members: &[String]) -> Result<BTreeSet<String>> {
+    let (own, members) = (own_cluster(), nodes.only(|node| members.iter().any(|member| member == node)));
+    select(&members, |node| match place(node, own.as_ref())? {
         Place::Here => Ok(false),
         Place::Elsewhere => Ok(true),
         Place::Nowhere => {
@@ -55,15 +59,16 @@ fn select(nodes: &Nodes, has_left: impl Fn(&Node) -> Result<bool>) -> Result<BTr
     Ok(Errors::try_collect(answers)?.into_iter().flatten().collect())
 }
 
-fn place(node: &Node) -> Result<Place> {
-    // Only root can read the key, and only root can change a node.
-    let own = Membership::of_this_node().ok().flatten();
-    let Some(own) = own.filter(|own| !is_local(&node.name) && own.has(&node.name)) else {
-        return Ok(Place::Here);
-    };
+/// Only root can read the key, and only root can change a node.
+fn own_cluster() -> Option<Membership> {
+    Membership::of_this_node().ok().flatten()
+}
+
+fn place(node: &Node, own: Option<&Membership>) -> Result<Place> {
+    let Some(own) = own.filter(|_| !is_local(&node.name)) else { return Ok(Place::Here) };
     Ok(match node.request::<Option<Membership>>(&Task::Membership) {
         // While a new key is being copied, the nodes still list each other.
-        Ok(Some(theirs)) if theirs.is_same(&own) || theirs.has(&palisade_os::hostname()) => Place::Here,
+        Ok(Some(theirs)) if theirs.is_same(own) || theirs.has(&palisade_os::hostname()) => Place::Here,
         Ok(Some(_)) => Place::Elsewhere,
         Ok(None) => Place::Nowhere,
         Err(why) if is_unsupported(&why) => Place::Here,

@@ -2,15 +2,17 @@
 //!
 //! A node that cannot join stays reachable over ssh, and the members deliver its changes that way.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_api::call;
 use palisade_api::types::{Group, Invite};
-use palisade_node::manager::Candidate;
+use palisade_node::manager::{self, Candidate};
 use palisade_node::message::Task;
 use palisade_record::volume::{Edit, Update};
 use palisade_ui::Errors;
+use palisade_ui::text::listed;
 use palisade_volume::config::is_local;
 use palisade_volume::config::layout::Layout;
 
@@ -62,6 +64,38 @@ pub fn candidates(nodes: &Nodes) -> Candidates {
     let answers = nodes.sessions.iter().cloned().zip(nodes.results::<Option<Candidate>>(&Task::Candidate));
     let answers = answers.filter(|(_, (_, answer))| !answer.as_ref().is_err_and(is_unsupported));
     answers.filter_map(|(node, (_, answer))| Some((node, answer.transpose()?))).collect()
+}
+
+/// Fails if a core party's group and this node's have parted, and uniting them would bring back a stale configuration.
+pub fn check_not_parted(candidates: &Candidates, parties: &Parties) -> Result<()> {
+    let own = LazyCell::new(|| {
+        let is_running = manager::is_set_up() && manager::start().is_ok();
+        is_running.then(|| manager::peek(&call::known_group()).ok()).flatten()
+    });
+    let removed_by = |one: &Group, other: &Group| {
+        let found = other.members.iter().find(|member| one.former_members.contains(&member.fingerprint));
+        found.map(|member| member.name.clone())
+    };
+    for (Node { name, .. }, answer) in candidates {
+        let Ok(Candidate { group: theirs, .. }) = answer else { continue };
+        if is_local(name) || !parties.core.contains(name) {
+            continue;
+        }
+        // It is in this group, or was removed and has nothing but its old record.
+        let Some(own) = own.as_ref().filter(|own| !knows(theirs, own)) else { continue };
+        if let Some(removed) = removed_by(theirs, own) {
+            bail!(
+                "{name}: has removed {removed}, and continues without it; nothing was changed. To take {removed} back, run 'palisade manager add {removed}' on {name}"
+            );
+        }
+        if let Some(removed) = removed_by(own, theirs).filter(|_| theirs.members.len() > 1) {
+            bail!(
+                "{removed} was removed, and is now in a group of {}; nothing was changed. Reinstall {name} before you reuse it. If that group has kept no old volume, 'palisade manager add {name}' adds all its nodes",
+                listed(theirs.members.iter().map(|member| &member.name))
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Chooses the node whose record the command uses.

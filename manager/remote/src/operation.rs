@@ -122,6 +122,7 @@ impl Nodes {
         let (mut state, volume) = (self.operation().state(), volume.map(str::to_owned));
         let new = self.all().only(|node| parties.has(node) && !state.enrolled.contains(node));
         let candidates = enrol::candidates(&new);
+        enrol::check_not_parted(&candidates, parties)?;
         let (home, id) = match state.home.clone() {
             Some(known) => known,
             None => (enrol::choose_home(&candidates, parties)?, palisade_os::random_hex()?),

@@ -144,7 +144,8 @@ fn a_replacement_does_not_succeed_without_quorum() {
 #[ignore = "minutes: part of ocf-tests/soak"]
 fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     let _turn = Turn::take().unwrap();
-    let lab = Lab::servers_with(5, &staged().unwrap(), &["--names", "alice,bob,charlie,dave,erin"]).unwrap();
+    let names = ["--names", "alice,bob,charlie,dave,erin,frank"];
+    let lab = Lab::servers_with(6, &staged().unwrap(), &names).unwrap();
     create_cluster(&lab, ["alice", "bob", "charlie"]);
     let service = "palisade service create db --postgresql --ip 10.43.70.100/24";
     succeeds(&lab, "alice", &format!("{service} --size 200M --on alice,bob && palisade service move db bob"));
@@ -189,9 +190,15 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     // The new cluster's nodes and volumes are not this one's to show or to change.
     let seen = shell(&lab, "bob", "palisade status; palisade node remove alice --dry-run 2>&1").out;
     assert!(seen.contains("has left this cluster") && !seen.contains("dave"), "{seen}");
+    // Only the service still names alice now.
+    succeeds(&lab, "bob", "palisade node replace alice frank");
+    fails(&lab, "frank", "palisade service delete db --delete-volume db", &["alice: has left this cluster"]);
+    create(&lab, "alice", "web", "--on alice,dave --tiebreaker erin");
+    fails(&lab, "frank", "palisade volume delete web --on alice,dave,erin --yes", &["alice: has removed"]);
     assert!(succeeds(&lab, "bob", "palisade service delete db 2>&1").contains("alice: skipped"));
     succeeds(&lab, "bob", "palisade cluster destroy palisade --yes");
     assert_eq!(succeeds(&lab, "alice", configuration), before);
+    fails(&lab, "alice", "palisade node add frank", &["was removed", "Reinstall frank"]);
     assert!(!succeeds(&lab, "alice", "palisade manager status").contains("bob"));
     healthy(&lab, "erin");
 }
@@ -261,7 +268,7 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     assert_eq!(shell(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d").out, "");
     assert_eq!(healthy(&lab, "dave")["nodes"].as_array().unwrap().len(), 3);
     let delete = "palisade volume delete kept --on alice,charlie,dave --yes";
-    fails(&lab, "bob", delete, &["this node was removed", "nothing was removed"]);
+    fails(&lab, "bob", delete, &["alice: has removed bob", "nothing was changed"]);
 
     // Its old cluster still lists dave, which is in another one.
     for (node, names) in [("bob", ["bob", "dave"]), ("dave", ["dave", "alice"])] {

@@ -417,6 +417,8 @@ fn undecided(site: &PoolServers) {
         site.refused(words, "bob may have the only good copy");
     }
     assert!(site.volume("remove-replica odd bob --force").contains("/var/lib/volumes/odd was kept"));
+    let hint = site.run("bob", "! palisade volume delete odd --yes 2>&1");
+    assert!(hint.contains("run 'rm /var/lib/volumes/odd'"), "{hint}");
     assert_eq!(site.run("bob", "head -c 4 /var/lib/volumes/odd"), "good");
     site.volume("delete odd --yes");
 }

@@ -1,7 +1,7 @@
 //! `palisade node forget`.
 
 use anyhow::{Result, bail, ensure};
-use palisade_node::action::Action;
+use palisade_node::action::{Action, Update};
 use palisade_remote::pending;
 use palisade_ui::{notice, outln};
 use palisade_volume::config::edit::Edit;
@@ -47,6 +47,13 @@ pub fn run(args: &Args) -> Result<()> {
             let (name, size) = (&update.volume, disk_bytes(bytes));
             notice(&format!(
                 "warning: if {node} keeps '{name}', grow its backing disk to {size} bytes by hand"
+            ));
+        }
+        if let Action::Update(Update { volume, members, .. }) = &change.action
+            && !members.contains(node)
+        {
+            notice(&format!(
+                "warning: if {node} does return, it keeps '{volume}', and with other lost servers may serve old data; reinstall it first"
             ));
         }
         for holder in change.holders.iter().filter(|holder| *holder != node && !site.nodes.has(holder)) {

@@ -69,7 +69,7 @@ pub fn run(args: &Args) -> Result<()> {
         (Err(why), None) => bail!("{why}. After an interruption, run this on a node of its volume"),
     };
     let (nodes, absent) = lock(name, &members.iter().cloned().collect())?;
-    let departed = departed::from_service(&nodes, name)?;
+    let departed = departed::from_service(&nodes, name, &members)?;
     // The record of a deletion would mark their copies as leftovers.
     if args.delete_volume.is_some() {
         departed::refuse(&departed).map_err(|why| {

@@ -11,16 +11,17 @@ use palisade_node::intent::{self, interrupted_layout};
 use palisade_node::message::{Change, Facts, Task};
 use palisade_node::overview::Overview;
 use palisade_node::transport::CONNECT_TIMEOUT;
-use palisade_node::{manager, pending as stored};
+use palisade_node::{inventory, manager, pending as stored};
 use palisade_record::operation::Outcome;
 use palisade_remote::enrol::Parties;
-use palisade_remote::nodes::{Node, Nodes};
+use palisade_remote::nodes::Nodes;
 use palisade_remote::view::{self, View, excludes_this_node, lock_holder, report_pending};
 use palisade_remote::{catalog, dry_run, leftovers, pending};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::layout::{Layout, is_for_containers};
 use palisade_volume::config::{edit, is_local, load_layout};
+use palisade_volume::storage::Disk;
 
 use super::{check_no_service, check_unused, degraded, stale_disk};
 use crate::{PROMPT_TIMEOUT, confirmed};
@@ -61,13 +62,19 @@ fn target(args: &Args) -> Result<Target> {
     let noted = interrupted_layout(name);
     let layout = match load_layout(name).or_else(|why| noted.clone().ok_or(why)) {
         Err(why) if args.on.is_empty() => {
-            // On a node that was replaced, the same command has deleted only the old copy.
-            bail!(Errors::from(why).and(match Vec::from_iter(catalog::locate(name)).join(",").as_str() {
-                "" => anyhow!(
-                    "--on deletes it from other nodes, but never a disk that this node has kept from it"
-                ),
-                nodes => anyhow!("to delete it from the other nodes, specify them with --on {nodes}"),
-            }))
+            let mut reasons = Errors::from(why);
+            let kept = kept_disks(name);
+            reasons.extend(kept.iter().cloned().map(anyhow::Error::msg));
+            match Vec::from_iter(catalog::locate(name)).join(",").as_str() {
+                "" if kept.is_empty() => {
+                    reasons.push(anyhow!("to delete it from other nodes, specify them with --on"))
+                }
+                "" => {}
+                nodes => {
+                    reasons.push(anyhow!("to delete it from the other nodes, specify them with --on {nodes}"))
+                }
+            }
+            bail!(reasons)
         }
         layout => layout.ok(),
     };
@@ -179,7 +186,6 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(layout) = &layout {
         view::check_same_volume(layout, &facts)?;
         if !is_leftover && noted.is_none() {
-            check_not_former_member(&nodes, layout)?;
             check_all_named(args, layout, &targets)?;
         }
     }
@@ -237,10 +243,17 @@ pub fn run(args: &Args) -> Result<()> {
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
         outln!("{name}: no such volume on {names}; nothing was removed");
+        kept_disks(name).iter().for_each(|hint| notice(hint));
     } else {
         outln!("{name}: removed from {names}");
     }
     Ok(())
+}
+
+/// How to delete each disk that this node has kept from a volume.
+fn kept_disks(name: &str) -> Vec<String> {
+    let hint = |command| format!("this node has an unused disk of that name; to delete it, run '{command}'");
+    inventory::unused_disks(name).iter().map(Disk::removal_command).map(hint).collect()
 }
 
 /// Why a container engine of this node must not delete a volume.
@@ -263,24 +276,6 @@ fn reason_to_keep(
             .find(|(_, text)| !is_for_containers(text))
             .map(|(node, _)| format!("its file on {node} does not allow that")),
     })
-}
-
-/// Fails on a node that the volume's nodes have removed. Whoever deletes there most likely means its old copy.
-fn check_not_former_member(nodes: &Nodes, layout: &Layout) -> Result<()> {
-    if layout.hosts().iter().any(|host| is_local(host)) {
-        return Ok(());
-    }
-    let has_removed_it = |node: &&Node| {
-        layout.is_replica(&node.name)
-            && node
-                .manager(call::known_group())
-                .is_ok_and(|group| group.former_members.iter().any(|former| is_local(former)))
-    };
-    let Some(Node { name: node, .. }) = nodes.sessions.iter().find(has_removed_it) else { return Ok(()) };
-    bail!(
-        "this node was removed, and '{}' lives on without it; nothing was removed. To destroy all its data, run the command on {node}",
-        layout.name
-    )
 }
 
 /// Fails if `--on` names only some nodes of a volume that is intact. The command would then delete more than was named, or

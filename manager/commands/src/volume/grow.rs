@@ -66,7 +66,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let is_stopped = |host: &&String| view.nodes.has(host) && view.state(host).is_none();
     if let Some(node) = view.layout.replicas().map(|member| &member.host).find(is_stopped) {
-        let start = match view.is_service() {
+        let start = match view.is_service() && !view.is_orphaned_service() {
             true => format!("palisade node maintenance {node} off"),
             false => format!("ssh {node} palisade drbdadm up {name}"),
         };

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use palisade_api::Code;
 use palisade_api::types::{Group, Member, MemberRole};
-use palisade_conf::hostnames_equal;
 use palisade_record::epoch::Survey;
 use palisade_record::node::{Node, Settings};
 use palisade_record::token::Token;
@@ -133,8 +132,6 @@ pub fn describe(manager: &Manager) -> Group {
     };
     let (former, current): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| node.is_removed);
     let mut members: Vec<Member> = current.into_iter().map(member).collect();
-    let is_member = |name: &str| members.iter().any(|member| hostnames_equal(&member.name, name));
-    let former_members = former.into_iter().map(|node| node.name).filter(|name| !is_member(name)).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     Group {
         epoch: own.epoch().map(|epoch| epoch.number),
@@ -146,7 +143,7 @@ pub fn describe(manager: &Manager) -> Group {
         fingerprint: own.fingerprint,
         removed,
         members,
-        former_members,
+        former_members: former.into_iter().map(|node| node.fingerprint).collect(),
         suspended_tokens,
     }
 }

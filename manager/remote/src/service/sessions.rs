@@ -34,7 +34,7 @@ pub fn lock(pacemaker: Pacemaker<'_>, command: &str, name: &str) -> Result<(Node
         .map_err(|why| {
             Errors::from(why).and(anyhow!("nothing was changed; this command needs all nodes of '{name}'"))
         })?;
-    departed::refuse(&departed::from_service(&nodes, name)?)?;
+    departed::refuse(&departed::from_service(&nodes, name, &Vec::from_iter(members))?)?;
     read_files(&nodes, name)?;
     let cib = pacemaker.cib()?;
     Service::find(&cib, name).map(|service| (nodes, cib, service))

@@ -199,6 +199,16 @@ impl Disk {
         }
     }
 
+    /// How an administrator deletes it.
+    pub fn removal_command(&self) -> String {
+        let program = match self.pool {
+            Pool::Lvm { .. } => "lvremove",
+            Pool::Zfs { .. } => "zfs destroy",
+            Pool::Files { .. } => "rm",
+        };
+        format!("{program} {}", shlex::try_quote(&self.full_name()).unwrap_or_default())
+    }
+
     /// The name by which LVM or ZFS knows it, or the path of a file.
     fn full_name(&self) -> String {
         match &self.pool {
