@@ -1,5 +1,7 @@
 //! `palisade backup recover`: a restore as a new volume, and then `palisade config apply` with the definition in the backup.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_node::backup::catalog::Backup;
 use palisade_node::backup::recover::{BEGUN, Recovery};
@@ -7,6 +9,7 @@ use palisade_node::backup::repository::{self, Repository};
 use palisade_node::backup::{Task, runtime_dir};
 use palisade_node::cluster::corosync::Conf;
 use palisade_node::example::params::Address;
+use palisade_node::intent::interrupted_layout;
 use palisade_node::inventory;
 use palisade_node::restore::record;
 use palisade_node::service::files::File;
@@ -20,8 +23,8 @@ use palisade_remote::nodes::Nodes;
 use palisade_remote::{dry_run, operation};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln, print};
-use palisade_volume::config::is_local;
 use palisade_volume::config::network::Network;
+use palisade_volume::config::{is_local, load_layout};
 use palisade_volume::guard::restore::{self, Restore};
 use palisade_volume::storage;
 
@@ -102,6 +105,9 @@ pub fn run(args: &Args) -> Result<Finished> {
         Errors::from(why).and(anyhow!("'palisade backup restore --as' restores only the data"))
     })?;
     let wanted = args.definition(&manifest, &repository, backup)?;
+    if begun.is_some() {
+        wanted.volumes.values().try_for_each(|volume| check_same_nodes(name, volume))?;
+    }
     if args.dry_run {
         print(&wanted.text()?);
     }
@@ -146,6 +152,22 @@ pub fn run(args: &Args) -> Result<Finished> {
         "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups stay until 'palisade backup delete', and 'restore' and 'verify' need their ID."
     ));
     Ok(finished)
+}
+
+/// Fails if a repeated command names other nodes. It would be recorded as the one that continues the recovery, and never could.
+fn check_same_nodes(name: &str, wanted: &Volume) -> Result<()> {
+    let Some(layout) = load_layout(name).ok().or_else(|| interrupted_layout(name)) else { return Ok(()) };
+    let site = layout.main_site();
+    let replicas = BTreeSet::from_iter(site.replicas().map(|member| &member.host));
+    let voters = site.members.iter().filter(|member| member.disk.is_none()).map(|member| &member.host);
+    let option = voters.take(1).map(|host| format!(" --tiebreaker {host}")).collect::<String>();
+    ensure!(
+        replicas == wanted.nodes.iter().collect()
+            && wanted.tiebreakers.iter().all(|host| site.member(host).is_some()),
+        "the recovery of '{name}' began on other nodes; continue with --on {}{option}, or delete the volume and start again",
+        Vec::from_iter(replicas.into_iter().cloned()).join(",")
+    );
+    Ok(())
 }
 
 /// Records the recovery on every replica, so that its last steps are not forgotten if this one is lost.
