@@ -51,7 +51,17 @@ impl Owner {
 
     /// Whether the volume exists, and the backup is of another one with its name.
     pub fn is_namesake(&self, backup: &Backup) -> bool {
-        !self.hosts.is_empty() && backup.volume == self.name && !self.owns(backup)
+        !self.hosts.is_empty()
+            && backup.volume == self.name
+            && (!self.owns(backup) || self.is_unrecorded(backup))
+    }
+
+    /// Whether a node outside the volume has created it without the replicas' knowledge. Servers that were replaced may
+    /// return, with the volume's ID and its old data.
+    fn is_unrecorded(&self, backup: &Backup) -> bool {
+        !self.hosts.is_empty()
+            && !self.hosts.contains(&backup.node)
+            && self.recorded.is_some_and(|time| time < backup.time_ms / 1000)
     }
 
     /// The last backup whose creation was a success.
@@ -112,13 +122,9 @@ impl Owner {
         let Some(&last) = candidates.last() else {
             return Err(self.refusal("this volume has no backup; those with its name may be of an earlier volume or of another cluster", named));
         };
-        // Servers that were replaced may have returned, with the volume's ID and its old data.
-        if !self.hosts.is_empty()
-            && !self.hosts.contains(&last.node)
-            && self.recorded.is_some_and(|time| time < last.time_ms / 1000)
-        {
+        if self.is_unrecorded(last) {
             let why = format!(
-                "{} has left this volume, and its replicas have no record of the last backup from there",
+                "the last one is from {}, which is no node of this volume, and may have old data",
                 last.node
             );
             return Err(self.refusal(&why, &candidates));
@@ -135,10 +141,11 @@ impl Owner {
         Ok(last)
     }
 
-    /// Lists the last backup of each volume.
+    /// Lists the last backup of each volume, and of each copy that has continued apart.
     fn refusal(&self, why: &str, backups: &[&Backup]) -> Error {
         let name = &self.name;
-        let last: BTreeMap<_, _> = backups.iter().map(|backup| (&backup.volume_id, backup)).collect();
+        let last: BTreeMap<_, _> =
+            backups.iter().map(|backup| ((&backup.volume_id, self.is_unrecorded(backup)), backup)).collect();
         let mut lines = Errors::from(anyhow!("cannot choose the latest backup of '{name}': {why}"));
         lines.extend(
             last.values().map(|backup| anyhow!("candidate: {}, from {}", backup.describe(), backup.node)),
@@ -186,6 +193,13 @@ mod tests {
         assert_eq!(latest(&owner, &[(own, "alice", 1000), (own, "bob", 2500)]), Some(2500));
         assert_eq!(latest(&owner, &[(own, "alice", 2000), (own, "bob", 3000)]), None);
         assert_eq!(latest(&owner, &[(own, "bob", 3000), (own, "alice", 4000)]), Some(4000));
+        let volume_id = own.map(str::to_owned);
+        assert!(owner.is_namesake(&Backup {
+            volume_id,
+            node: "bob".into(),
+            time_ms: 3000,
+            ..Backup::default()
+        }));
     }
 
     #[test]
