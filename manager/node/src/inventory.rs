@@ -117,7 +117,10 @@ fn serves_io(name: &str) -> bool {
 
 /// The disks of this name that have metadata but no resource, such as one that a replaced node has kept.
 pub fn unused_disks(name: &str) -> Vec<Disk> {
-    let (Ok(config), Ok(pools)) = (load(&FileSource), storage::all()) else { return Vec::new() };
+    // An engine goes on using its disk if the resource file is lost.
+    let (Ok(config), Ok(pools), Ok(None)) = (load(&FileSource), storage::all(), tool::state(name)) else {
+        return Vec::new();
+    };
     let disks = pools.into_values().map(|pool| Disk { pool, name: name.to_owned() });
     let is_unused =
         |path: &Path| storage::superblock(path).is_some() && users(config.as_ref(), path).is_empty();

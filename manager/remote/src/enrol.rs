@@ -83,14 +83,15 @@ pub fn check_not_parted(candidates: &Candidates, parties: &Parties) -> Result<()
         }
         // It is in this group, or was removed and has nothing but its old record.
         let Some(own) = own.as_ref().filter(|own| !knows(theirs, own)) else { continue };
-        if let Some(removed) = removed_by(theirs, own) {
+        // One that has stayed alone may return.
+        let has_continued = theirs.members.len() > 1;
+        // Until a removed node has discarded its record, it is no member of its own group.
+        let itself = theirs.former_members.contains(&own.fingerprint).then(palisade_os::hostname);
+        let removed = itself.or_else(|| removed_by(theirs, own));
+        if let Some(removed) = removed.or_else(|| removed_by(own, theirs).filter(|_| has_continued)) {
+            // Neither side can tell which one is obsolete.
             bail!(
-                "{name}: has removed {removed}, and continues without it; nothing was changed. To take {removed} back, run 'palisade manager add {removed}' on {name}"
-            );
-        }
-        if let Some(removed) = removed_by(own, theirs).filter(|_| theirs.members.len() > 1) {
-            bail!(
-                "{removed} was removed, and is now in a group of {}; nothing was changed. Reinstall {name} before you reuse it. If that group has kept no old volume, 'palisade manager add {name}' adds all its nodes",
+                "{name}: its group ({}) and this node's have parted, because {removed} was removed; nothing was changed. Reinstall removed servers before you reuse them, or see 'Membership' in manager.md",
                 listed(theirs.members.iter().map(|member| &member.name))
             );
         }

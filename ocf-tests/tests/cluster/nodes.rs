@@ -194,11 +194,13 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     succeeds(&lab, "bob", "palisade node replace alice frank");
     fails(&lab, "frank", "palisade service delete db --delete-volume db", &["alice: has left this cluster"]);
     create(&lab, "alice", "web", "--on alice,dave --tiebreaker erin");
-    fails(&lab, "frank", "palisade volume delete web --on alice,dave,erin --yes", &["alice: has removed"]);
+    for on in ["alice", "alice,dave,erin"] {
+        fails(&lab, "frank", &format!("palisade volume delete web --on {on} --yes"), &["have parted"]);
+    }
     assert!(succeeds(&lab, "bob", "palisade service delete db 2>&1").contains("alice: skipped"));
     succeeds(&lab, "bob", "palisade cluster destroy palisade --yes");
     assert_eq!(succeeds(&lab, "alice", configuration), before);
-    fails(&lab, "alice", "palisade node add frank", &["was removed", "Reinstall frank"]);
+    fails(&lab, "alice", "palisade node add frank", &["have parted"]);
     assert!(!succeeds(&lab, "alice", "palisade manager status").contains("bob"));
     healthy(&lab, "erin");
 }
@@ -268,7 +270,7 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     assert_eq!(shell(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d").out, "");
     assert_eq!(healthy(&lab, "dave")["nodes"].as_array().unwrap().len(), 3);
     let delete = "palisade volume delete kept --on alice,charlie,dave --yes";
-    fails(&lab, "bob", delete, &["alice: has removed bob", "nothing was changed"]);
+    fails(&lab, "bob", delete, &["have parted, because bob was removed", "nothing was changed"]);
 
     // Its old cluster still lists dave, which is in another one.
     for (node, names) in [("bob", ["bob", "dave"]), ("dave", ["dave", "alice"])] {

@@ -13,7 +13,7 @@ use palisade_node::overview::Overview;
 use palisade_node::transport::CONNECT_TIMEOUT;
 use palisade_node::{inventory, manager, pending as stored};
 use palisade_record::operation::Outcome;
-use palisade_remote::enrol::Parties;
+use palisade_remote::enrol::{self, Parties};
 use palisade_remote::nodes::Nodes;
 use palisade_remote::view::{self, View, excludes_this_node, lock_holder, report_pending};
 use palisade_remote::{catalog, dry_run, leftovers, pending};
@@ -186,6 +186,10 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(layout) = &layout {
         view::check_same_volume(layout, &facts)?;
         if !is_leftover && noted.is_none() {
+            // Before the claim does, because the next hint would lead a removed node to the live copies.
+            if !layout.hosts().iter().any(|host| is_local(host)) {
+                enrol::check_not_parted(&enrol::candidates(&nodes), &Parties::of_volume(layout))?;
+            }
             check_all_named(args, layout, &targets)?;
         }
     }
