@@ -23,6 +23,7 @@ use palisade_remote::nodes::Nodes;
 use palisade_remote::{dry_run, operation};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln, print};
+use palisade_volume::config::layout::Layout;
 use palisade_volume::config::network::Network;
 use palisade_volume::config::{is_local, load_layout};
 use palisade_volume::guard::restore::{self, Restore};
@@ -77,11 +78,11 @@ pub fn run(args: &Args) -> Result<Finished> {
         "the credentials are read more than once; put them into regular files"
     );
     // Without a restore, the volume of this name is not the one that was begun.
-    let begun: Option<Recovery> =
+    let recorded: Option<Recovery> =
         if restore::is_set(name) || record::has_ended(name) { BEGUN.read(name)? } else { None };
     // Another node may have begun it.
     let elsewhere = restore::read(name)?.filter(Restore::is_recovery);
-    let begun = elsewhere.map(|restore| restore.label).or(begun.map(|begun| begun.backup));
+    let begun = elsewhere.map(|restore| restore.label).or_else(|| Some(recorded.as_ref()?.backup.clone()));
     let exists = || {
         anyhow!(
             "'{name}' already exists; if its recovery was interrupted, repeat the command on a node where \
@@ -104,10 +105,8 @@ pub fn run(args: &Args) -> Result<Finished> {
     let manifest = Manifest::read(&repository, backup).map_err(|why| {
         Errors::from(why).and(anyhow!("'palisade backup restore --as' restores only the data"))
     })?;
-    let wanted = args.definition(&manifest, &repository, backup)?;
-    if begun.is_some() {
-        wanted.volumes.values().try_for_each(|volume| check_same_nodes(name, volume))?;
-    }
+    let layout = begun.as_ref().and_then(|_| load_layout(name).ok().or_else(|| interrupted_layout(name)));
+    let wanted = args.definition(&manifest, &repository, backup, layout.as_ref())?;
     if args.dry_run {
         print(&wanted.text()?);
     }
@@ -131,7 +130,20 @@ pub fn run(args: &Args) -> Result<Finished> {
         notice(&format!("{name}: would be recovered from {}\n{}", backup.describe(), dry_run::Stopped));
         return Ok(Finished::Fully);
     }
-    let replicas = begin(args, &wanted, backup)?;
+    let hosts = wanted.volumes.values().flat_map(|volume| volume.nodes.clone()).collect();
+    let (replicas, reasons) = Nodes::unlocked(&hosts, CONNECT_TIMEOUT);
+    reasons.check()?;
+    // On every replica, so that the last steps are not forgotten if this one is lost.
+    let record = |recovery| {
+        replicas.chosen::<()>(|_| true, &Task::RecordRecovery { name: name.clone(), recovery }.into())
+    };
+    let own = Recovery {
+        backup: backup.id.clone(),
+        command: command_line(&args.id, &backup.id)?,
+        node: palisade_os::hostname(),
+    };
+    // The options of a repeated command can be checked only after the restore.
+    record(recorded.unwrap_or_else(|| own.clone()))?;
     let finished = match wanted.volumes.get(name).filter(|_| begun.is_none() || restore::is_set(name)) {
         Some(volume) => operation::end(args.restore(volume, backup))?,
         None => {
@@ -143,6 +155,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     let (steps, executor) =
         (apply::plan(&wanted, &observed, Extras::Keep)?.steps, Executor { observed: &observed, ..executor });
     executor.check(&steps)?;
+    record(own)?;
     executor.run(&steps)?;
     // One that is down asks for the command again, which changes nothing.
     replicas.survey::<()>(&Task::EndRecovery { name: name.clone() }.into(), &mut Errors::default());
@@ -154,35 +167,6 @@ pub fn run(args: &Args) -> Result<Finished> {
     Ok(finished)
 }
 
-/// Fails if a repeated command names other nodes. It would be recorded as the one that continues the recovery, and never could.
-fn check_same_nodes(name: &str, wanted: &Volume) -> Result<()> {
-    let Some(layout) = load_layout(name).ok().or_else(|| interrupted_layout(name)) else { return Ok(()) };
-    let site = layout.main_site();
-    let replicas = BTreeSet::from_iter(site.replicas().map(|member| &member.host));
-    let voters = site.members.iter().filter(|member| member.disk.is_none()).map(|member| &member.host);
-    let option = voters.take(1).map(|host| format!(" --tiebreaker {host}")).collect::<String>();
-    ensure!(
-        replicas == wanted.nodes.iter().collect()
-            && wanted.tiebreakers.iter().all(|host| site.member(host).is_some()),
-        "the recovery of '{name}' began on other nodes; continue with --on {}{option}, or delete the volume and start again",
-        Vec::from_iter(replicas.into_iter().cloned()).join(",")
-    );
-    Ok(())
-}
-
-/// Records the recovery on every replica, so that its last steps are not forgotten if this one is lost.
-fn begin(args: &Args, wanted: &Definition, backup: &Backup) -> Result<Nodes> {
-    let recovery = Recovery {
-        backup: backup.id.clone(),
-        command: command_line(&args.id, &backup.id)?,
-        node: palisade_os::hostname(),
-    };
-    let hosts = wanted.volumes.values().flat_map(|volume| volume.nodes.clone()).collect();
-    let (replicas, mut reasons) = Nodes::unlocked(&hosts, CONNECT_TIMEOUT);
-    replicas.survey::<()>(&Task::BeginRecovery { name: args.name.clone(), recovery }.into(), &mut reasons);
-    reasons.check().map(|()| replicas)
-}
-
 /// Some of the nodes may be defaults.
 fn other_nodes(wanted: &Definition) -> anyhow::Error {
     let volumes = || wanted.volumes.values();
@@ -191,7 +175,7 @@ fn other_nodes(wanted: &Definition) -> anyhow::Error {
     let vote =
         if tiebreakers.is_empty() { String::new() } else { format!(", and its third vote on {tiebreakers}") };
     anyhow!(
-        "the volume would be on {replicas}{vote}; choose others with --on and --tiebreaker, or replace a lost server with 'palisade node replace'"
+        "the volume would be on {replicas}{vote}; to use other nodes, name them with --on and --tiebreaker"
     )
 }
 
@@ -215,6 +199,7 @@ impl Args {
         manifest: &Manifest,
         repository: &Repository,
         backup: &Backup,
+        begun: Option<&Layout>,
     ) -> Result<Definition> {
         let name = &self.name;
         let mut wanted =
@@ -223,7 +208,7 @@ impl Args {
         let volume =
             wanted.volumes.get_mut(name).context("the definition in the backup is of another volume")?;
         volume.size = Size(backup.size.next_multiple_of(4096));
-        self.place(volume)?;
+        self.place(volume, begun)?;
         volume.backup = volume.backup.take().map(|old| self.settings(old, repository));
         match wanted.services.get_mut(name) {
             Some(service) => {
@@ -244,7 +229,7 @@ impl Args {
         input::checked(wanted)
     }
 
-    fn place(&self, volume: &mut Volume) -> Result<()> {
+    fn place(&self, volume: &mut Volume, begun: Option<&Layout>) -> Result<()> {
         // One that has survived may have newer data than the backup.
         for node in std::mem::take(&mut volume.async_replicas).keys() {
             self.leave_out(&format!(
@@ -252,12 +237,14 @@ impl Args {
             ));
         }
         let voters = volume.members().count();
-        if !self.on.is_empty() {
+        if let Some(layout) = begun {
+            (volume.nodes, volume.tiebreakers) = self.same_nodes(layout)?;
+        } else if !self.on.is_empty() {
             let other =
                 Conf::member_names().into_iter().find(|node| self.on.len() == 2 && !self.on.contains(node));
             (volume.nodes, volume.tiebreakers) = (self.on.clone(), Vec::from_iter(other));
         }
-        if let Some(node) = &self.tiebreaker {
+        if let Some(node) = self.tiebreaker.as_ref().filter(|_| begun.is_none()) {
             volume.tiebreakers = vec![node.clone()];
         }
         ensure!(
@@ -282,6 +269,20 @@ impl Args {
             .clone()
             .or_else(|| volume.network.take().filter(|old| self.keeps("network", old, has_network(old))));
         Ok(())
+    }
+
+    /// The replicas and the tiebreakers with which the recovery has begun. Fails if others are named.
+    fn same_nodes(&self, begun: &Layout) -> Result<(Vec<String>, Vec<String>)> {
+        let hosts = begun.main_site().members.into_iter().map(|member| member.host);
+        let (replicas, voters): (Vec<String>, Vec<String>) = hosts.partition(|host| begun.is_replica(host));
+        ensure!(
+            (self.on.is_empty() || BTreeSet::from_iter(&self.on) == BTreeSet::from_iter(&replicas))
+                && self.tiebreaker.iter().all(|host| voters.contains(host)),
+            "the recovery of '{}' began on {}; omit --on and --tiebreaker, or delete the volume and start again",
+            self.name,
+            listed(replicas.iter().chain(&voters))
+        );
+        Ok((replicas, voters))
     }
 
     /// Backups continue in the repository that this one has come from.

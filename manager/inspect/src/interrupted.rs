@@ -19,7 +19,7 @@ pub fn interrupted() -> Vec<Interrupted> {
     records.retain(|record| restores.iter().all(|restore| restore.volume != record.layout.name));
     let restores = restores.into_iter().map(|restore| {
         let undo = format!(
-            "palisade volume delete {}   # only to start again on nodes that are all up",
+            "palisade volume delete {}   # only to start again, as after the loss of a node",
             restore.volume
         );
         let (what, undo) = match restore.kind {

@@ -169,8 +169,11 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
             "# on alice",
         );
     }
-    fails(&lab, "alice", &format!("{recover} --on alice,charlie"), &["continue with --on alice,bob"]);
+    fails(&lab, "alice", &format!("{recover} --on alice,charlie"), &["began on alice, bob, charlie"]);
     succeeds(&lab, "charlie", "test ! -e /var/lib/palisade/backups/recoveries/web.json");
+    fails(&lab, "alice", &format!("{recover} --pool nope"), &["nope"]);
+    let hint = shell(&lab, "bob", "palisade status").out;
+    assert!(hint.contains("To resume: palisade backup recover") && !hint.contains("nope"), "{hint}");
     // A command that is between two steps has not been interrupted.
     let pause = "until grep -qF '[1/' /tmp/said; do kill -0 $! || exit; done; kill -STOP $!";
     let paused = format!(": >/tmp/said; PALISADE_RESUME=no {recover} >/tmp/said 2>&1 & {pause}");

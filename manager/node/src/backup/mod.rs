@@ -147,7 +147,7 @@ pub enum Task {
         prune: bool,
     },
     /// Records a recovery, which counts as running until the session ends.
-    BeginRecovery {
+    RecordRecovery {
         name: String,
         recovery: recover::Recovery,
     },
@@ -253,9 +253,9 @@ impl Held {
             }
             Task::AwaitRepair => to_value(self.await_repair()?),
             Task::Record { name, record } => to_value(record::update(&name, record)?),
-            Task::BeginRecovery { name, recovery } => {
-                self.recovery = recover::begin(&name, &recovery)?;
-                Ok(Value::Null)
+            Task::RecordRecovery { name, recovery } => {
+                self.recovery = self.recovery.take().or_else(|| recover::mark_running(&name));
+                to_value(recover::BEGUN.write(&name, &recovery)?)
             }
             Task::EndRecovery { name } => to_value(recover::BEGUN.remove(&name)?),
             Task::Expire { name, prune } => to_value(expire::expire(&name, prune)?),

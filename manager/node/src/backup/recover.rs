@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
 use palisade_os::lock::Lock;
 use palisade_volume::guard::restore;
 use palisade_volume::store::Store;
@@ -32,12 +31,10 @@ pub fn unfinished() -> Vec<(String, Recovery)> {
     names.filter_map(|name| BEGUN.read(&name).ok()?.map(|recovery| (name, recovery))).collect()
 }
 
-/// Records a recovery. The result marks it as running, because it holds no volume lock between its steps. That excludes no
-/// other command.
-pub fn begin(name: &str, recovery: &Recovery) -> Result<Option<Lock>> {
+/// Marks a recovery as running, because it holds no volume lock between its steps. It excludes no other command.
+pub fn mark_running(name: &str) -> Option<Lock> {
     // Long enough for `Lock::is_held`.
-    let running = Lock::take(&marker(name), Duration::from_secs(1)).ok();
-    BEGUN.write(name, recovery).map(|()| running)
+    Lock::take(&marker(name), Duration::from_secs(1)).ok()
 }
 
 fn marker(name: &str) -> PathBuf {
