@@ -13,7 +13,7 @@ use palisade_node::service::in_cluster::Service;
 use palisade_node::{backup, leftover};
 use palisade_os::error::report;
 use palisade_os::parallel::in_background;
-use palisade_remote::catalog;
+use palisade_remote::{catalog, departed};
 use palisade_ui::errln;
 use palisade_volume::config::{is_local, this_host};
 use palisade_volume::guard;
@@ -180,6 +180,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
             // A stopped Pacemaker causes most of the others.
             one.problems.sort_by_key(|problem| !problem.short.starts_with(host::pacemaker::SUBJECT));
             one.service = service;
+            replace_advice_about_departed(&status, one);
         }
     }
     explained.sort_by(|a, b| a.name.cmp(&b.name));
@@ -196,6 +197,17 @@ fn add_backup_advice(one: &mut Explained) {
                 format!("palisade backup list {}   # the last backup may be newer than this data", one.name);
             problem.remedy.insert(at, list);
         }
+    }
+}
+
+/// Advice for a node that is down would be applied to the live cluster, or would revive an obsolete one.
+fn replace_advice_about_departed(status: &Cluster, one: &mut Explained) {
+    for node in status.nodes.iter().filter(|node| node.state == "left") {
+        let (name, about) = (&one.name, format!("{}:{}", one.name, node.name));
+        let text = format!("{} {}.", node.name, departed::REASON);
+        let remedy = vec![format!("palisade service stop {name}   # only if these servers were replaced")];
+        one.problems.retain(|problem| problem.about != about);
+        one.problems.insert(0, problem::problem(Level::Bad, &about, "has left this cluster", text, remedy));
     }
 }
 

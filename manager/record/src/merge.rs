@@ -184,7 +184,7 @@ mod tests {
     fn a_deletion_spares_a_volume_that_has_continued_on_new_nodes() {
         let mut old = Record::default();
         edit(&mut old, 1, |web| {
-            (web.identity, web.nodes) = (Some("same".into()), ["a".into(), "b".into()].into())
+            (web.identity, web.nodes) = (Some("same".into()), ["a".into(), "b".into()].into());
         });
         let deleted = |mut record: Record| {
             let edit = Edit::Destroy { identities: ["same".into()].into(), change: None };

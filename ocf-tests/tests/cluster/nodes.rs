@@ -190,6 +190,8 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     // The new cluster's nodes and volumes are not this one's to show or to change.
     let seen = shell(&lab, "bob", "palisade status; palisade node remove alice --dry-run 2>&1").out;
     assert!(seen.contains("has left this cluster") && !seen.contains("dave"), "{seen}");
+    let explained = shell(&lab, "bob", "palisade explain db").out;
+    assert!(explained.contains("alice has left") && !explained.contains("alice# "), "{explained}");
     // Only the service still names alice now.
     succeeds(&lab, "bob", "palisade node replace alice frank");
     fails(&lab, "frank", "palisade service delete db --delete-volume db", &["alice: has left this cluster"]);
@@ -269,6 +271,7 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     );
     assert_eq!(shell(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d").out, "");
     assert_eq!(healthy(&lab, "dave")["nodes"].as_array().unwrap().len(), 3);
+    fails(&lab, "bob", "palisade node add bob --all-volumes", &["no cluster and no volumes"]);
     let delete = "palisade volume delete kept --on alice,charlie,dave --yes";
     fails(&lab, "bob", delete, &["have parted, because bob was removed", "nothing was changed"]);
 

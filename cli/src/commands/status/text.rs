@@ -21,6 +21,7 @@ const VOLUMES_MAX: usize = 12;
 const BACKUPS_MAX: usize = 4;
 const LAGS_MAX: usize = 4;
 const NOTES_MAX: usize = 8;
+const RESUME: &str = "To resume: ";
 
 pub fn of(status: &Status, all: bool) -> String {
     let mut parts = vec![summary(status), nodes(&status.nodes)];
@@ -33,10 +34,12 @@ pub fn of(status: &Status, all: bool) -> String {
     parts.extend(lags(&status.volumes, if all { usize::MAX } else { LAGS_MAX }));
     parts.extend(backups(&status.volumes, if all { usize::MAX } else { BACKUPS_MAX }));
     let notes = notes(status);
-    let shown = if all { notes.len() } else { NOTES_MAX };
-    let mut lines: String = notes.iter().take(shown).map(|note| format!("{}\n", plain(note))).collect();
-    if notes.len() > shown {
-        lines += &format!("… and {} more; see 'palisade status --all'\n", notes.len() - shown);
+    // An interrupted command causes many of the other notes.
+    let is_shown = |(at, note): &(usize, &String)| all || *at < NOTES_MAX || note.starts_with(RESUME);
+    let shown = Vec::from_iter(notes.iter().enumerate().filter(is_shown));
+    let mut lines: String = shown.iter().map(|(_, note)| format!("{}\n", plain(note))).collect();
+    if notes.len() > shown.len() {
+        lines += &format!("… and {} more; see 'palisade status --all'\n", notes.len() - shown.len());
     }
     parts.extend(Some(lines).filter(|lines| !lines.is_empty()));
     parts.join("\n")
@@ -241,8 +244,7 @@ fn notes(status: &Status) -> Vec<String> {
     let all = status.nodes.iter().flat_map(|node| &node.problems).chain(of_volumes);
     let commands =
         all.filter(|problem| problem.short == INTERRUPTED).filter_map(|problem| problem.remedy.first());
-    lines
-        .extend(commands.collect::<BTreeSet<_>>().into_iter().map(|command| format!("To resume: {command}")));
+    lines.extend(commands.collect::<BTreeSet<_>>().into_iter().map(|command| format!("{RESUME}{command}")));
     if !problems.is_empty() {
         lines.push(
             "Run 'palisade explain' and 'palisade doctor' on that node for the cause and the fix.".to_owned(),
@@ -260,7 +262,7 @@ fn notes(status: &Status) -> Vec<String> {
         let is_removed = status.nodes.iter().all(|known| known.name != *node);
         let end = match error {
             Some(why) => format!("; failed: {why}"),
-            None if is_removed => format!("; if it will never return, run 'palisade node forget {node}'"),
+            None if is_removed => format!("; this keeps it from serving old data if it returns. Once it is wiped, run 'palisade node forget {node}'"),
             None => String::new(),
         };
         format!("{node}: pending since {}: {}{end}", moment(*since).unwrap_or_default(), some(changes))

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
+use palisade_api::call;
 use palisade_node::cib::{is_fence_device, primitives};
 use palisade_node::cluster::corosync::Conf;
 use palisade_node::cluster::{self as local, BACKUPS, Facts};
 use palisade_node::message::Task;
 use palisade_node::service::in_cluster::Service;
-use palisade_node::tool;
+use palisade_node::{manager, tool};
 use palisade_pacemaker::cib::Cib;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::Nodes;
@@ -90,8 +91,10 @@ pub fn run(args: &Args) -> Result<()> {
     }
     dry_run::stop(|| facts.iter().map(|(node, _)| format!("{node}: would stop and leave cluster '{name}'")))?;
     let is_member = |node: &str| facts.iter().any(|(member, _)| member == node);
+    // A removed node cannot claim, and its former group may have a cluster of the same name.
+    let is_removed = manager::peek(&call::known_group()).is_ok_and(|group| group.removed);
     // The claim supersedes an interrupted 'cluster create', which would undo this command.
-    if !args.local || attempt::is_unfinished("cluster create") {
+    if !is_removed && (!args.local || attempt::is_unfinished("cluster create")) {
         nodes.claim(None, &Parties::loosely(&nodes.only(is_member)))?;
     }
     notice("stopping Pacemaker and Corosync");

@@ -64,7 +64,12 @@ pub fn run(args: &Args) -> Result<()> {
         outln!("{new}: already has its volumes; nothing was changed");
         return Ok(());
     }
-    if add.is_none() && plans.is_empty() && option.is_empty() {
+    if add.is_none() && all.is_empty() {
+        bail!(
+            "this node has no cluster and no volumes that {new} could join; run the command on a node that has"
+        );
+    }
+    if add.is_none() && plans.is_empty() {
         bail!(
             "there is no cluster to join, and no volume lacks a third node; name volumes for {new} with --volumes"
         );

@@ -11,7 +11,7 @@ use super::site::Site;
 
 /// Discard the changes that wait for a node
 ///
-/// Use it for a node that was replaced or removed and will never return, or after you have made the changes there by hand.
+/// Use it for a node that was replaced or removed and has been wiped, or after you have made the changes there by hand.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the node

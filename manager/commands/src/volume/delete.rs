@@ -62,19 +62,15 @@ fn target(args: &Args) -> Result<Target> {
     let noted = interrupted_layout(name);
     let layout = match load_layout(name).or_else(|why| noted.clone().ok_or(why)) {
         Err(why) if args.on.is_empty() => {
-            let mut reasons = Errors::from(why);
-            let kept = kept_disks(name);
-            reasons.extend(kept.iter().cloned().map(anyhow::Error::msg));
+            let mut hints = kept_disks(name);
             match Vec::from_iter(catalog::locate(name)).join(",").as_str() {
-                "" if kept.is_empty() => {
-                    reasons.push(anyhow!("to delete it from other nodes, specify them with --on"))
-                }
-                "" => {}
+                "" if !hints.is_empty() => {}
+                "" => hints.push("to delete it from other nodes, specify them with --on".to_owned()),
                 nodes => {
-                    reasons.push(anyhow!("to delete it from the other nodes, specify them with --on {nodes}"))
+                    hints.push(format!("to delete it from the other nodes, specify them with --on {nodes}"));
                 }
             }
-            bail!(reasons)
+            bail!(hints.into_iter().map(anyhow::Error::msg).fold(Errors::from(why), Errors::and))
         }
         layout => layout.ok(),
     };
