@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{Load, SHORT_TIMEOUTS, fails, healthy, plans, power_on, servers, shows, succeeds};
+use crate::servers::{
+    Load, SHORT_TIMEOUTS, fails, healthy, plans, power_on, servers, shell, shows, succeeds,
+};
 use palisade_ocf_tests::{Lab, Turn, staged};
 
 const MAIN_SITE: [&str; 3] = ["alice", "bob", "charlie"];
@@ -63,7 +65,9 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
         "bob",
         "palisade manager resolve web --keep alice >/root/said 2>&1 && ! grep deleted /root/said",
     );
-    succeeds(&lab, "dave", &while_down("cp /var/lib/volumes/web /root/old"));
+    // Only a peer's log has its reason to refuse.
+    let ran = shell(&lab, "dave", &while_down("cp /var/lib/volumes/web /root/old"));
+    assert!(ran.success, "{}{}", ran.err, shell(&lab, "bob", "journalctl -n 40").out);
     let image = fill(&lab, "dave");
     shows(&lab, "dave", "palisade volume promote web alice", "alice has taken over");
     assert_eq!(checksum(&lab, "bob"), image);
