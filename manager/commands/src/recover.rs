@@ -157,7 +157,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     executor.check(&steps)?;
     record(own)?;
     executor.run(&steps)?;
-    // One that is down asks for the command again, which changes nothing.
+    // One that is down keeps its record, and asks for the command again.
     replicas.survey::<()>(&Task::EndRecovery { name: name.clone() }.into(), &mut Errors::default());
     outln!("{name}: recovered from {}", backup.describe());
     wanted.services.get(name).iter().for_each(|service| warn_of_clients(name, service));

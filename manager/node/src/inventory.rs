@@ -117,7 +117,7 @@ fn serves_io(name: &str) -> bool {
 
 /// The disks of this name that have metadata but no resource, such as one that a replaced node has kept.
 pub fn unused_disks(name: &str) -> Vec<Disk> {
-    // An engine goes on using its disk if the resource file is lost.
+    // An engine continues to use its disk if the resource file is lost.
     let (Ok(config), Ok(pools), Ok(None)) = (load(&FileSource), storage::all(), tool::state(name)) else {
         return Vec::new();
     };
