@@ -80,7 +80,7 @@ pub struct Core {
     /// Transactions known to be finished, newest last: late packets of them are ignored.
     pub(crate) finished_tids: VecDeque<(u8, u32)>,
     pub(crate) operations: VecDeque<Operation>,
-    /// Since when the present readers keep peers from becoming Primary.
+    /// Since when the present readers hold up changes, such as the promotion of a peer.
     pub(crate) reader_refused: Option<Time>,
     /// Whether writes wait for the peers that only vote.
     pub(crate) voters: crate::inference::state::Voters,

@@ -269,6 +269,9 @@ impl Core {
         if matches!(op.change, Change::Promote { .. }) {
             return self.promotion_refused(op, r);
         }
+        if matches!(op.change, Change::Disconnect(..) | Change::Detach(_)) && self.reader_may_go(r) {
+            return self.postpone(op, SOON * 10);
+        }
         if let Change::Disconnect(n, offer) = op.change {
             let without_asking = match r {
                 // A Primary that wants this node outdated first would refuse for ever if it has no disk to outdate.

@@ -17,20 +17,25 @@ use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 use palisade_wire::{StateWord, TwopcBody, TwopcFlags, TwopcReply, TwopcRequest};
 use std::time::Duration;
 
-/// How long a promotion waits for a probe. Every demotion causes one, which takes seconds on an overloaded node.
+/// How long a change waits for a probe. Every demotion causes one, which takes seconds on an overloaded node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Core {
-    /// Whether a peer that wants to be Primary is to try again: udev, for one, reads a device for a moment only
+    /// Whether a refused change is to be retried: udev, for one, reads a device for a moment only
     /// (`spec/state-machine.md` §6.4).
-    fn reader_may_go(&mut self) -> bool {
+    pub(super) fn reader_may_go(&mut self, why: Refusal) -> bool {
+        let is_read = self.devs.values().any(|d| d.openers_ro > 0);
+        let needs_data = why == Refusal::NoUpToDateData && is_read && !self.is_primary();
+        if why != Refusal::PrimaryReader && !needs_data {
+            return false;
+        }
         let first = *self.reader_refused.get_or_insert(self.now);
         let waited = self.now.since(first);
         let only_probes = self.devs.values().all(|d| d.openers_ro == 0 || d.only_probes);
         waited < self.cfg.resource.auto_promote_timeout || only_probes && waited < PROBE_TIMEOUT
     }
 
-    /// Whether the present readers have kept a peer from becoming Primary.
+    /// Whether the present readers have held up a change, such as the promotion of a peer.
     #[must_use]
     pub fn readers_block_a_peer(&self) -> bool {
         self.reader_refused.is_some()
@@ -95,7 +100,7 @@ impl Core {
             match self.evaluate_remote(&t).and_then(|()| self.may_resize(&t)) {
                 Ok(()) => false,
                 Err(Refusal::InTransientState) => true,
-                Err(Refusal::PrimaryReader) if self.reader_may_go() => true,
+                Err(why) if self.reader_may_go(why) => true,
                 // A connection between two others changes nothing here, and a No would leave it StandAlone.
                 Err(_) if wanted.connects() => false,
                 Err(why) => {

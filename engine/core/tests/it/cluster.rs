@@ -207,6 +207,29 @@ fn a_refused_down_is_answered() {
     assert_eq!(c.disk(1), DiskState::Diskless);
 }
 
+/// udev and LVM read every device for a moment, also that of a node without a disk.
+#[test]
+fn leaving_the_last_data_waits_for_a_reader_that_may_go() {
+    let detach = || Command::Detach { vnr: V, force: false };
+    for (node, command) in [(1, Command::Down), (1, detach()), (0, Command::Down)] {
+        let mut c = Cluster::formed(2);
+        c.ok(0, Command::Demote { force: false });
+        c.ok(0, detach());
+        c.wait("diskless", |c| c.disk(0) == DiskState::Diskless);
+        c.readers(0, 1);
+        assert!(c.admin(node, command.clone()).is_err(), "the reader stays");
+        c.readers(0, 0);
+
+        c.readers(0, 1);
+        let request = c.begin(node, command);
+        c.advance(Duration::from_secs(1));
+        assert_eq!(c.answer(node, request), None);
+        c.readers(0, 0);
+        c.advance(Duration::from_secs(5));
+        assert_eq!(c.answer(node, request), Some(Ok(())));
+    }
+}
+
 #[test]
 fn what_peers_lack_is_told_in_runs() {
     let mut c = Cluster::formed(2);
