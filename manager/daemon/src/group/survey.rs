@@ -80,13 +80,16 @@ pub async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal
     }
     if manager.standing().seat == found.own.seat {
         let lacks_majority = leader.is_none() && !found.has_majority();
-        let unknown = |other| {
+        // If the others are only silent, the last finding stands.
+        if found.has_majority() || found.peers.iter().any(|peer| leader.as_ref() == Some(&peer.fingerprint)) {
+            manager.report(UNKNOWN, Ok::<_, String>(()));
+        } else if let Some(other) = unaware.filter(|_| lacks_majority) {
             let own = &manager.name;
-            Err(format!(
+            let why = format!(
                 "{other} does not know this node, as after a restore from backups; run 'palisade manager add {own}' there"
-            ))
-        };
-        manager.report(UNKNOWN, unaware.filter(|_| lacks_majority).map_or(Ok(()), unknown));
+            );
+            manager.report(UNKNOWN, Err(why));
+        }
         let mut state = manager.state();
         state.lacks_majority = lacks_majority;
         state.is_removed |= removal.is_some();

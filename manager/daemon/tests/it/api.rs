@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use palisade_api::call;
-use palisade_api::types::NewToken;
+use palisade_api::types::{Member, NewToken};
 use palisade_testing::Wait;
 
 use crate::node::{Node, converged, group};
@@ -174,13 +174,23 @@ fn a_node_that_joined_after_the_backups_accepts_no_token_until_it_is_added_again
     nodes.iter_mut().for_each(Node::start);
     let dave = Node::new("dave");
     dave.join(&nodes[0]);
+    Wait::seconds(60).until("dave's copy of the token", || status(&dave, &kept) == "200");
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter().for_each(|node| node.copy("backup", "record.redb"));
     nodes.iter().for_each(|node| std::fs::remove_file(node.path("nodes.json")).unwrap());
     nodes.iter_mut().for_each(Node::start);
     Wait::seconds(60).until("the advice", || dave.group().problems.concat().contains("manager add dave"));
-    assert!(curl(&dave, &kept, "/v1/history", &[]).ends_with("503"));
+    let answer = || curl(&dave, &kept, "/v1/history", &["-o", "/dev/null"]);
+    assert_eq!(answer(), "503");
 
+    // Silence does not mean that they know it again.
+    nodes.iter_mut().for_each(Node::kill);
+    let is_down = |member: &Member| member.error.as_ref().is_some_and(|why| why.contains("cannot connect"));
+    Wait::seconds(60)
+        .until("the silence", || dave.group().members.iter().filter(|one| is_down(one)).count() == 3);
+    assert_eq!(answer(), "503");
+
+    nodes.iter_mut().for_each(Node::start);
     dave.join(&nodes[0]);
     nodes.push(dave);
     assert_eq!(converged(&nodes), ["kept"]);
