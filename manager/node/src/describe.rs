@@ -155,7 +155,7 @@ fn options_of(name: &str, text: &str) -> Result<(Size, Options)> {
 
 fn with_state(name: &str, own: &Member, mut found: Found) -> Result<Resource> {
     ensure!(!guard::is_set(name), "a restore or a merge is unfinished; see 'palisade explain {name}'");
-    if let Some(state) = tool::state(name)? {
+    if let Some(state) = tool::after_probes(|| tool::state(name))? {
         found.users.extend(is_in_use(&state).then(|| own.host.clone()));
         if found.volume.size == Size(0) {
             found.volume.size = Size(volume_bytes(&state));

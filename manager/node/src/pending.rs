@@ -317,7 +317,7 @@ fn leave(volume: &str, keeps_disk: bool) -> Result<Option<String>> {
     if tasks::file(volume).is_err() && !is_begun {
         return Ok(None);
     }
-    if tool::state(volume)?.as_ref().is_some_and(is_in_use) {
+    if tool::after_probes(|| tool::state(volume))?.as_ref().is_some_and(is_in_use) {
         if keeps_disk && !matches!(tasks::own_disk_path(volume), Ok(None)) {
             bail!(
                 "'{volume}' is still in use on this removed node, and no other node has what it wrote since; copy what you need, then unmount it or stop its users there"

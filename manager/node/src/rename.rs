@@ -108,7 +108,7 @@ pub fn apply(Rename { volume: name, new, before, disks }: &Rename) -> Result<()>
 }
 
 fn stop_and_rename(name: &str, new: &str, disk: Option<&Disk>) -> Result<()> {
-    if let Some(state) = tool::state(name)? {
+    if let Some(state) = tool::after_probes(|| tool::state(name))? {
         ensure!(!is_in_use(&state), "'{name}' is in use; unmount it or stop its users there");
         tool::drbdsetup(&["down", name])?;
     }

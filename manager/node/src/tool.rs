@@ -5,11 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use palisade_control::ResourceStatus;
+use palisade_control::{ResourceStatus, Role};
 use palisade_os::file::failed;
 use palisade_os::{Deadline, child};
 use palisade_volume::engines::{find_unit, systemd_escape};
 use palisade_volume::guard::is_set;
+
+use crate::state::is_open;
 
 /// Longest time for one command.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -95,6 +97,19 @@ fn own_within(tool: &str, args: &[&str], timeout: Duration) -> Result<String> {
 /// The state of a volume, if it runs.
 pub fn state(name: &str) -> Result<Option<ResourceStatus>> {
     Ok(palisade_control::bundled_status(name, COMMAND_TIMEOUT)?)
+}
+
+/// Gets a state that shows whether a volume is in use. It waits for udev and LVM, which read every device for a moment.
+pub fn after_probes(state: impl Fn() -> Result<Option<ResourceStatus>>) -> Result<Option<ResourceStatus>> {
+    let deadline = Deadline::after(UDEV_TIMEOUT);
+    loop {
+        match state()? {
+            Some(state) if state.role != Role::Primary && is_open(&state) && !deadline.is_over() => {
+                deadline.sleep(POLL_INTERVAL);
+            }
+            state => return Ok(state),
+        }
+    }
 }
 
 /// Has systemd do something with the units of a volume, where it runs.

@@ -232,9 +232,7 @@ fn check_volume(nodes: &Nodes, name: &str, is_loaded: bool) -> Result<()> {
 /// A volume may still be mounted where an interrupted command prepared it; that does not count.
 fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
     everywhere(nodes, local::Task::Release(name.to_owned()))?;
-    let states = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
-    let users = states.iter().filter(|(_, state)| state.as_ref().is_some_and(state::is_open));
-    users.map(|(node, _)| anyhow!("{node}: '{name}' is in use; unmount it there")).collect::<Errors>().check()
+    volume::wait_unused(nodes, name, state::is_open, "unmount it there")
 }
 
 pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {

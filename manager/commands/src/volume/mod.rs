@@ -99,7 +99,12 @@ pub(crate) fn wait(
 }
 
 /// Fails if a volume is still in use on one of the nodes after [`DEMOTE_TIMEOUT`].
-fn wait_unused(nodes: &Nodes, name: &str, is_used: fn(&ResourceStatus) -> bool, hint: &str) -> Result<()> {
+pub fn wait_unused(
+    nodes: &Nodes,
+    name: &str,
+    is_used: fn(&ResourceStatus) -> bool,
+    hint: &str,
+) -> Result<()> {
     let deadline = Deadline::after(DEMOTE_TIMEOUT);
     loop {
         let states =

@@ -66,7 +66,7 @@ pub fn execute(task: Task) -> Result<Value> {
 fn facts() -> Result<Facts> {
     let mut engines = Vec::new();
     for (resource, _) in old::outdated(running_resources()?) {
-        if let Some(state) = tool::state(&resource)? {
+        if let Some(state) = tool::after_probes(|| tool::state(&resource))? {
             engine::check_restart(&resource).with_context(|| format!("cannot upgrade '{resource}'"))?;
             engines.push(Engine {
                 is_primary: state.role == Role::Primary,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
-use palisade_control::{ResourceStatus, Role};
+use palisade_control::Role;
 use palisade_node::cib::{self, primitives};
 use palisade_node::example::cluster::{Cluster, Resource};
 use palisade_node::example::params::{self, Address, Overrides, Params};
@@ -20,12 +20,12 @@ use palisade_node::service::requirements::{self, Findings, Question};
 use palisade_node::service::settings::Settings;
 use palisade_node::service::{self as local, Intent, handover, vhost};
 use palisade_node::state::{is_open, is_up_to_date};
-use palisade_node::{pacemaker, tasks};
+use palisade_node::{pacemaker, tasks, tool};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 use palisade_remote::leftovers;
-use palisade_remote::nodes::Nodes;
+use palisade_remote::nodes::{self, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::sessions::{self, corosync_ms, read_files};
@@ -358,10 +358,9 @@ fn check_existing(
         nodes.chosen::<()>(|_| true, &Task::Service(local::Task::Up(name.to_owned())))?;
     }
     let mut current = Vec::new();
-    for (node, state) in
-        nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?
-    {
-        let Some(state) = state else {
+    for session in &nodes.sessions {
+        let node = session.name.clone();
+        let Some(state) = tool::after_probes(|| nodes::state(session, name))? else {
             reasons.push(anyhow!("{node}: '{name}' is not up; run 'palisade drbdadm up {name}' there"));
             continue;
         };
