@@ -15,6 +15,7 @@
 //! | `metrics` | write the Prometheus text format |
 //! | [`mounts`] | read the mount table |
 //! | [`multicall`] | dispatch on the name of the program |
+//! | `neighbours` | announce an IP address; find another host that has it |
 //! | [`parallel`] | work on many items at a time, or in the background |
 //! | [`program`] | find a program: the system's, or one of ours |
 //! | [`ssh`] | run a command on another node |
@@ -38,6 +39,8 @@ pub mod log;
 pub mod metrics;
 pub mod mounts;
 pub mod multicall;
+#[cfg(feature = "neighbours")]
+pub mod neighbours;
 pub mod parallel;
 pub mod program;
 pub mod ssh;

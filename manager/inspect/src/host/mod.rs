@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | [`pools`] | a pool that is full, or soon will be; a missing backing disk |
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
-//! | [`services`] | a certificate that expires; a unit that starts without Pacemaker |
+//! | [`services`] | an address that another host has; a certificate that expires; a unit that starts without Pacemaker |
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`files`] | a resource file that differs between nodes |

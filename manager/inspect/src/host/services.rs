@@ -1,9 +1,10 @@
-//! What will harm a service later, although it would fail over now.
+//! What harms a service, or will later, although it would fail over now.
 
 use palisade_node::example::shell_word;
 use palisade_node::service::in_cluster::Service;
 use palisade_node::service::tls;
 use palisade_node::{filesystem, tool};
+use palisade_os::neighbours;
 use palisade_os::parallel::parallel_map;
 use palisade_pacemaker::cib::Cib;
 use palisade_volume::config::is_local;
@@ -11,13 +12,14 @@ use palisade_volume::config::is_local;
 use crate::problem::{Level, Problem, problem};
 
 const EXPIRING: &str = "certificate needs renewal";
+const SHARED_ADDRESS: &str = "another host has its address";
 const STRAY_FILES: &str = "files outside the volume";
 const STRAY_UNIT: &str = "unit runs without its volume";
 const ENABLED_UNIT: &str = "unit is enabled";
 pub const CANNOT_RESTART: &str = "could not start here again";
 
 /// [`Problem::short`] of all [`problems`].
-pub const ALL: [&str; 4] = [EXPIRING, STRAY_FILES, STRAY_UNIT, ENABLED_UNIT];
+pub const ALL: [&str; 5] = [EXPIRING, SHARED_ADDRESS, STRAY_FILES, STRAY_UNIT, ENABLED_UNIT];
 
 /// What the active node lacks. That prevents no failover.
 pub fn cannot_restart(service: &str, why: &str) -> Problem {
@@ -29,9 +31,23 @@ pub fn problems() -> Vec<Problem> {
     let own =
         Service::all(&cib).into_iter().filter(|service| service.replicas.iter().any(|node| is_local(node)));
     let of = |service: Service| {
-        [expiring_certificate(&cib, &service), stray_unit(&cib, &service).or_else(|| stray_files(&service))]
+        [
+            shared_address(&service),
+            expiring_certificate(&cib, &service),
+            stray_unit(&cib, &service).or_else(|| stray_files(&service)),
+        ]
     };
     parallel_map(own.collect(), of).into_iter().flatten().flatten().collect()
+}
+
+/// Such as a server that was given up for lost, and has started the service with its old data.
+fn shared_address(service: &Service) -> Option<Problem> {
+    let address = service.address?;
+    let other = neighbours::other_holder(address).ok()??.map(|byte| format!("{byte:02x}")).join(":");
+    let text = format!(
+        "The host with the MAC address {other} also has {address}, so clients may be using it instead. Take it off the network. If it is a replaced server, it has writes that exist only there; see 'If most servers are lost' in nodes-reference.md."
+    );
+    Some(problem(Level::Bad, &service.name, SHARED_ADDRESS, text, Vec::new()))
 }
 
 fn expiring_certificate(cib: &Cib, service: &Service) -> Option<Problem> {
