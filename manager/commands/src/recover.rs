@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use palisade_node::action::Action;
 use palisade_node::backup::catalog::Backup;
 use palisade_node::backup::recover::{BEGUN, Recovery};
 use palisade_node::backup::repository::{self, Repository};
@@ -20,6 +21,9 @@ use palisade_plan::observed::Observed;
 use palisade_plan::planner::{Extras, QUORUM_OPTIONS};
 use palisade_plan::units::Size;
 use palisade_remote::nodes::Nodes;
+use palisade_remote::operation::Holder;
+use palisade_remote::pending::publish;
+use palisade_remote::view::View;
 use palisade_remote::{dry_run, operation};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln, print};
@@ -157,14 +161,26 @@ pub fn run(args: &Args) -> Result<Finished> {
     executor.check(&steps)?;
     record(own)?;
     executor.run(&steps)?;
-    // One that is down keeps its record, and asks for the command again.
-    replicas.survey::<()>(&Task::EndRecovery { name: name.clone() }.into(), &mut Errors::default());
+    end(&replicas, name)?;
     outln!("{name}: recovered from {}", backup.describe());
     wanted.services.get(name).iter().for_each(|service| warn_of_clients(name, service));
     notice(&format!(
         "It is a new volume, and has no backup yet; see 'palisade backup create {name}'. The earlier backups stay until 'palisade backup delete', and 'restore' and 'verify' need their ID."
     ));
     Ok(finished)
+}
+
+/// A replica that kept its record would ask for the command again, which would undo later changes of the settings.
+fn end(replicas: &Nodes, name: &str) -> Result<()> {
+    let results = replicas.results::<()>(&Task::EndRecovery { name: name.to_owned() }.into());
+    let missed =
+        BTreeSet::from_iter(results.into_iter().filter_map(|(node, result)| result.err().map(|_| node)));
+    if missed.is_empty() {
+        return Ok(());
+    }
+    let view = View::lock_to_read(name, &Holder::new("backup recover").of(&[name]))?;
+    let action = Action::EndRecovery { volume: name.to_owned() };
+    publish(&view.nodes, &format!("finish the recovery of {name}"), action, missed)
 }
 
 /// Some of the nodes may be defaults.

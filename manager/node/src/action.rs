@@ -37,6 +37,10 @@ pub enum Action {
         volume: String,
         change: restore::record::Change,
     },
+    /// Forgets a recovery that has finished.
+    EndRecovery {
+        volume: String,
+    },
     /// Stores or removes the backup settings of a volume.
     Backups {
         volume: String,
@@ -130,6 +134,7 @@ impl Action {
             | Self::DeleteDisk(StaleDisk { volume, .. })
             | Self::Join(Join { volume, .. })
             | Self::Restore { volume, .. }
+            | Self::EndRecovery { volume }
             | Self::Backups { volume, .. }
             | Self::CopyBackups { volume, .. }
             | Self::Snapshots { volume, .. } => Some(volume),

@@ -180,6 +180,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         Action::Join(_) => bail!("a node cannot add itself to a volume"),
         Action::Snapshots { volume, change } => crate::snapshot::apply(volume, change)?,
         Action::Restore { volume, change } => restore::record::apply(volume, change).map(|()| None)?,
+        Action::EndRecovery { volume } => backup::recover::BEGUN.remove(volume).map(|()| None)?,
         Action::Backups { volume, settings } => backup::settings::store(volume, settings.as_ref())?,
         Action::LeaveCluster { key, members } => crate::cluster::leave(key.as_deref(), members)?,
     };

@@ -4,7 +4,7 @@
 
 use crate::backups::new_repository;
 use crate::servers::{
-    LOOP_DEVICES, create_cluster, fails, interrupt, job_of, shell, shows, some_servers, succeeds,
+    LOOP_DEVICES, create_cluster, fails, interrupt, job_of, power_on, shell, shows, some_servers, succeeds,
 };
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn, staged};
@@ -183,7 +183,13 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
         &format!("{paused}; palisade explain; ssh bob palisade explain; kill -KILL $!"),
     );
     assert!(!explained.contains("interrupted"), "{explained}");
-    succeeds(&lab, "alice", &recover);
+    // A replica that misses the end must not ask for the command again.
+    succeeds(&lab, "alice", &format!(": >/tmp/said; {recover} >/tmp/said 2>&1 & {pause}; echo $! >/tmp/pid"));
+    lab.power_cut("bob").unwrap();
+    succeeds(&lab, "alice", "kill -CONT $(cat /tmp/pid)");
+    shows(&lab, "alice", "cat /tmp/said", "web: recovered from");
+    power_on(&lab, "bob");
+    shows(&lab, "bob", "palisade drbdadm dstate web", "UpToDate/UpToDate");
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/palisade/backups/recoveries"), "");
     assert_eq!(succeeds(&lab, "bob", checksum), data);
     succeeds(&lab, "dave", "systemctl start palisade-manager");
