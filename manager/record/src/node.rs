@@ -105,6 +105,9 @@ pub fn admit(
     if let Some(other) = members(theirs).filter(is_new).find(clashes).filter(|_| token.is_some()) {
         return Err(Refusal::NameClash(other.name));
     }
+    if token.is_some() {
+        check_no_stale_change(ours, theirs).and_then(|()| check_no_stale_change(theirs, ours))?;
+    }
     merge(draft, theirs);
     if is_other_group {
         // That group may once have removed our members, which would then discard this record. By joining, it trusts them again.
@@ -117,6 +120,18 @@ pub fn admit(
     }
     draft.put(node);
     Ok(())
+}
+
+/// Fails if `other` is the group of a node that `group` has removed, and has a change for one of that group's members.
+fn check_no_stale_change(group: &Record, other: &Record) -> Result<(), Refusal> {
+    let is_removed = |node: &Node| group.get::<Node>(&node.fingerprint).is_some_and(|known| known.is_removed);
+    let is_foreign =
+        |name: &String| named(group, name).next().is_some() && named(other, name).next().is_none();
+    let target = other.list::<Change>().flat_map(|change| change.nodes).find(is_foreign);
+    match members(other).find(is_removed).zip(target) {
+        Some((removed, target)) => Err(Refusal::StaleChange { removed: removed.name, target }),
+        None => Ok(()),
+    }
 }
 
 /// Ends the access of a node. Returns whether it was a member.
@@ -142,4 +157,52 @@ pub fn is_awaited(record: &Record, node: &Node) -> bool {
 
 fn named(record: &Record, name: &str) -> impl Iterator<Item = Node> {
     members(record).filter(move |node| hostnames_equal(&node.name, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::Version;
+    use crate::token::{Role, Token};
+
+    fn node(name: &str) -> Node {
+        Node { fingerprint: format!("of {name}"), name: name.to_owned(), ..Node::default() }
+    }
+
+    /// A group that has a change for one node, and invites the other group's first node.
+    fn group(writer: u64, members: [&str; 2], removed: &[&str], awaited: &str) -> Record {
+        let mut record = Record::default();
+        record.update(Version { writer, counter: 1 }, |draft| {
+            members.iter().for_each(|name| draft.put(&node(name)));
+            removed.iter().for_each(|name| draft.put(&Node { is_removed: true, ..node(name) }));
+            draft.put(&Change {
+                id: writer.to_string(),
+                nodes: [awaited.to_owned()].into(),
+                ..Change::default()
+            });
+            for name in ["alice", "bob"] {
+                let (digest, name) = (name.to_owned(), name.to_owned());
+                draft.put(&Token { digest, name, role: Role::Join, expires: None, is_suspended: false });
+            }
+        });
+        record
+    }
+
+    #[test]
+    fn removed_servers_bring_no_change_for_their_former_group() {
+        let join = |ours: &Record, name: &str, theirs: &Record| {
+            let token = Credential { digest: name.to_owned(), now: 0 };
+            admit(&mut ours.draft(Version { writer: 3, counter: 1 }), &node(name), theirs, Some(&token))
+        };
+        let live = group(1, ["alice", "dave"], &["bob"], "bob");
+        for (awaited, is_refused) in [("alice", true), ("frank", false), ("zoe", false)] {
+            let stale = group(2, ["bob", "frank"], &[], awaited);
+            let refusal = || Refusal::StaleChange { removed: "bob".to_owned(), target: "alice".to_owned() };
+            for result in [join(&live, "bob", &stale), join(&stale, "alice", &live)] {
+                assert_eq!(result.err(), is_refused.then(refusal), "{awaited}");
+            }
+        }
+        // Groups that have never parted may share a diskless node.
+        assert_eq!(join(&live, "bob", &group(2, ["erin", "frank"], &[], "alice")), Ok(()));
+    }
 }

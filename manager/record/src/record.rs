@@ -313,6 +313,16 @@ pub enum Refusal {
     /// Two groups cannot be united.
     #[error("both groups have a node named {0}; rename or remove one of them")]
     NameClash(String),
+    /// Servers that were removed have continued on their own, and would bring their changes along.
+    #[error(
+        "{removed} was removed from the group of {target}, and still has a change for it; reinstall {removed}, or run 'palisade node forget {target}' there"
+    )]
+    StaleChange {
+        /// One of those servers.
+        removed: String,
+        /// The node that the change waits for.
+        target: String,
+    },
     /// The node has no token and is not in the group.
     #[error("{0} is not a member of the group; see 'palisade manager status'")]
     NotMember(String),

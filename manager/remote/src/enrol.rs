@@ -5,7 +5,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_api::call;
 use palisade_api::types::{Group, Invite};
 use palisade_node::manager::{self, Candidate};
@@ -81,6 +81,11 @@ pub fn check_not_parted(candidates: &Candidates, parties: &Parties) -> Result<()
         if is_local(name) || !parties.core.contains(name) {
             continue;
         }
+        let is_listed = theirs.members.iter().any(|member| is_local(&member.name));
+        ensure!(
+            is_listed || theirs.former_members.is_empty() || own.is_some() || !manager::is_set_up(),
+            "cannot tell whether the group of {name} has removed this node, because its own manager is not responding; see 'systemctl status palisade-manager'"
+        );
         // It is in this group, or was removed and has nothing but its old record.
         let Some(own) = own.as_ref().filter(|own| !knows(theirs, own)) else { continue };
         // One that has stayed alone may return.

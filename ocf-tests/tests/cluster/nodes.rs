@@ -274,6 +274,9 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     fails(&lab, "bob", "palisade node add bob --all-volumes", &["no cluster and no volumes"]);
     let delete = "palisade volume delete kept --on alice,charlie,dave --yes";
     fails(&lab, "bob", delete, &["have parted, because bob was removed", "nothing was changed"]);
+    succeeds(&lab, "bob", "systemctl mask --runtime --now palisade-manager");
+    fails(&lab, "bob", delete, &["cannot tell whether the group of alice has removed this node"]);
+    succeeds(&lab, "bob", "systemctl unmask --runtime palisade-manager && systemctl start palisade-manager");
 
     // Its old cluster still lists dave, which is in another one.
     for (node, names) in [("bob", ["bob", "dave"]), ("dave", ["dave", "alice"])] {
