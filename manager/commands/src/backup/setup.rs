@@ -190,7 +190,9 @@ fn open_everywhere(view: &View, settings: &Settings, may_create: bool) -> Result
             first.name
         ));
     }
-    if !reasons.is_empty() {
+    // `--on` does not help with a node that has failed.
+    let is_up = |node| palisade_remote::nodes::state(node, view.name()).is_ok();
+    if !reasons.is_empty() && nodes.sessions.iter().all(is_up) {
         reasons
             .push(anyhow!("the settings are unchanged, but the repository exists on {0}; to back up from there only, add --on {0}", first.name));
     }

@@ -54,7 +54,9 @@ pub fn run(args: &Args) -> Result<()> {
     if plans.is_empty() && step.is_none() {
         let is_known = old == new || manager::is_member(old)? || catalog::has_run(&command);
         if !is_known || site.overviews.get(new).is_none_or(|overview| overview.peers.is_empty()) {
-            bail!("{old} is not a node of any volume or cluster; see 'palisade status'");
+            bail!(
+                "{old} is not a node of any volume or cluster here; if a replacement was interrupted, repeat the command on one of the earlier nodes"
+            );
         }
         if old != new {
             site.revoke(old)?;

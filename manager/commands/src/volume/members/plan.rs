@@ -573,7 +573,7 @@ fn member(
     let mut reasons = Errors::default();
     if facts.volume.is_some() && !has_copy {
         bail!(
-            "{host}: its configuration has another resource '{name}'; if that is another volume, run 'palisade volume rename' there, and if it is an old file of this one, replace it with the current one"
+            "{host}: its configuration has another resource '{name}'; if that is another volume, run 'palisade volume rename' there. If it is an old file of this one, replace it with the current one; on a server that was replaced, run 'palisade volume delete {name} --on {host}' instead"
         );
     }
     if facts.minors.contains(&layout.minor) && !has_copy {
