@@ -1,4 +1,4 @@
-//! The periodic work: delivers pending changes, renews the certificate, records failed services, and restarts after an upgrade.
+//! The periodic work: delivers pending changes, renews the certificate, records findings about services, and restarts after an upgrade.
 
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
@@ -74,7 +74,7 @@ pub async fn record_failures(manager: Arc<Manager>) {
         if Path::new(COROSYNC_CONF).exists() {
             // The command logs its own errors.
             let ran = async { session::cli(&["service", "record-failures"])?.status().await }.await;
-            manager.report("services", ran.map(drop).context("cannot record the failures of services"));
+            manager.report("services", ran.map(drop).context("cannot record the findings about services"));
         }
     }
 }

@@ -26,6 +26,7 @@ use palisade_volume::storage::{self, Disk};
 
 use crate::cluster::corosync::Conf;
 use crate::message::{COMPATIBLE_VERSION, DiskRequest, Facts, PlannedDisk, for_wire};
+use crate::service::in_cluster::Service;
 use crate::service::outside;
 use crate::{cib, filesystem, intent, tool};
 
@@ -61,6 +62,14 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let layout = resource.and_then(|resource| Layout::of(resource).ok());
     let device = layout.as_ref().map(|layout| PathBuf::from(format!("/dev/drbd{}", layout.minor)));
     let mount = device.as_ref().and_then(|device| filesystem::mounts(device).ok()?.into_iter().next());
+    let dead_mount = device.as_ref().and_then(|device| filesystem::dead_mount(device, || !serves_io(name)));
+    let readable =
+        mount.as_ref().map(|mount| &mount.mount_point).filter(|_| dead_mount.is_none() && serves_io(name));
+    let data_outside = match readable.map(|at| (outside::not_copied(at), at)) {
+        // A file system that was unmounted meanwhile has shown nothing.
+        Some((found, at)) if filesystem::is_mount_point(at) => found,
+        _ => cib.as_ref().and_then(|cib| outside::recorded(cib, name)),
+    };
     let members = layout.into_iter().flat_map(|layout| layout.members);
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
     let has_tiebreaker = LazyCell::new(tool::tiebreaker_shares_configuration);
@@ -94,12 +103,11 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         networks: networks(),
         common: common(config.as_ref()),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
-        dead_mount: device.as_ref().and_then(|device| filesystem::dead_mount(device, || !serves_io(name))),
+        dead_mount,
         is_mounted: mount.is_some(),
-        data_outside: match mount {
-            Some(mount) => serves_io(name).then(|| outside::not_copied(&mount.mount_point)).flatten(),
-            None => cib.and_then(|cib| outside::when_stopped(&cib, name)),
-        },
+        has_database: cib
+            .is_some_and(|cib| Service::find(&cib, name).is_ok_and(|service| service.is_database())),
+        data_outside,
         former_disk_bytes: former
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),

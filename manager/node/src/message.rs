@@ -476,7 +476,10 @@ pub struct Facts {
     /// A file system on the volume is mounted there.
     #[serde(default)]
     pub is_mounted: bool,
-    /// See [`crate::service::outside::not_copied`] and [`crate::service::outside::when_stopped`].
+    /// The volume has a PostgreSQL or MariaDB service.
+    #[serde(default)]
+    pub has_database: bool,
+    /// See [`crate::service::outside::not_copied`] and [`crate::service::outside::recorded`].
     #[serde(default)]
     pub data_outside: Option<String>,
     /// The size of [`DiskRequest::former`], if it still has metadata and no resource uses it.

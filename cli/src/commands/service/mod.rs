@@ -7,7 +7,7 @@ mod show;
 
 use palisade_commands::service::{convert, create, delete, move_service, set, start_stop};
 use palisade_remote::attempt;
-use palisade_remote::service::failed_starts;
+use palisade_remote::service::record_findings;
 
 use crate::outcome::exit_status;
 
@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Convert(args) => convert::run(args),
         Command::Restart(args) => start_stop::restart(args),
         Command::Delete(args) => delete::run(args),
-        Command::RecordFailures => failed_starts::update_all(),
+        Command::RecordFailures => record_findings(),
     };
     exit_status("service", result)
 }

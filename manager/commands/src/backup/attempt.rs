@@ -11,6 +11,7 @@ use palisade_node::backup::repository::Repository;
 use palisade_node::backup::upload::{Created, Order, Progress};
 use palisade_node::backup::{Task, locks, restic, settings};
 use palisade_node::message;
+use palisade_node::service::outside;
 use palisade_node::state::is_up_to_date;
 use palisade_os::clock::{unix_millis, unix_seconds, unix_time};
 use palisade_remote::backups::{Survey, publish, share_damage};
@@ -55,17 +56,13 @@ impl Attempt<'_> {
                 self.view.name()
             ));
         });
-        let facts = || self.view.facts.iter().map(|(_, facts)| facts);
+        let is_unmounted = !self.view.facts.iter().any(|(_, facts)| facts.is_mounted);
         let order = Order {
             repository: repository.clone(),
             schedule: self.schedule.clone(),
             volume_id,
-            state: if facts().any(|facts| facts.data_outside.is_some()) {
-                State::Partial
-            } else {
-                State::Good
-            },
-            is_unmounted: !facts().any(|facts| facts.is_mounted),
+            state: self.best_state(is_unmounted),
+            is_unmounted,
             manifest: manifest.ok(),
         };
         let (start, mut reader, mut disk_damage) = (unix_seconds(), None, None);
@@ -85,6 +82,22 @@ impl Attempt<'_> {
         let Stored { created, flaw } = result?;
         flaw.iter().for_each(|why| notice(&format!("warning: {why}")));
         Ok((created, flaw.map_or(Finished::Fully, |_| Finished::WithDamage)))
+    }
+
+    /// The state of the backup if its blocks turn out to be right.
+    fn best_state(&self, is_unmounted: bool) -> State {
+        if outside::among(&self.view.facts).is_some() {
+            State::Partial
+        } else if is_unmounted && self.view.facts.iter().any(|(_, facts)| facts.has_database) {
+            // A restore, or a change since the last check, may have brought a link to such data.
+            notice(&format!(
+                "{}: not mounted, so its database cannot be checked for data outside the volume",
+                self.view.name()
+            ));
+            State::Unproven
+        } else {
+            State::Good
+        }
     }
 
     fn enter(&self, record: &mut Record, result: &Result<Stored>, reader: Option<String>) {

@@ -40,9 +40,10 @@ pub enum Finished {
 /// Prints what reading a backup cannot reveal. Returns the best result that such a read can have.
 pub fn warn_of_state(backup: &Backup) -> Finished {
     let (why, finished) = match backup.initial_state {
-        State::Unproven => {
-            ("not all of its data was compared with a second replica or a digest", Finished::Fully)
-        }
+        State::Unproven => (
+            "not all of its data was compared with a second replica or a digest, or its database could not be checked",
+            Finished::Fully,
+        ),
         State::Partial => (PARTIAL, Finished::WithDamage),
         State::Undecided => {
             ("for some of its data, no replica's copy was known to be right", Finished::WithDamage)

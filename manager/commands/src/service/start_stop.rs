@@ -81,8 +81,10 @@ pub fn stop(args: &Args) -> Result<()> {
     let pacemaker = Pacemaker(&local);
     let (service, before) = (Service::find(&pacemaker.cib()?, &args.name)?, pacemaker.quorate_status()?);
     service.check_managed(&before)?;
-    if let Some(node) = service.runs_on(&before) {
-        service::outside::record(pacemaker, &service, node)?;
+    if let Some(node) = service.runs_on(&before)
+        && let Some(why) = service::outside::record(pacemaker, &service, node)?
+    {
+        notice(&format!("warning: {node}: {why}, so backups of '{}' lack that data", service.name));
     }
     service.release_hold(pacemaker)?;
     service.set_role(pacemaker, &service.group, "Stopped")?;

@@ -4,6 +4,7 @@ use anyhow::{Result, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 use palisade_node::message::Task;
+use palisade_node::service::outside;
 use palisade_node::state::volume_bytes;
 use palisade_remote::nodes::Nodes;
 use palisade_remote::view::{View, has_quorum};
@@ -53,9 +54,7 @@ fn stop_writes(View { nodes, layout, facts, .. }: &View, label: &str) -> Result<
             at.display()
         ));
     }
-    if let Some((node, why)) =
-        facts.iter().find_map(|(node, facts)| Some((node, facts.data_outside.as_ref()?)))
-    {
+    if let Some((node, why)) = outside::among(facts) {
         notice(&format!("warning: {node}: {why}, so this copy lacks that data"));
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);

@@ -237,6 +237,7 @@ mod tests {
             is_disk_missing: false,
             dead_mount: None,
             is_mounted: false,
+            has_database: false,
             data_outside: None,
             former_disk_bytes: None,
             unfinished: None,

@@ -67,7 +67,7 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
 
 fn data_outside(name: &str, root: &Path) -> Option<Problem> {
     let text = format!(
-        "{}. That data is not in the volume's backups, and a failover leaves it behind. Move it below {} on the node that has it, but never while the database uses those files.",
+        "{}. That data is not in the volume's backups, and a failover leaves it behind. Move it below {} on the node that has it, but never while the database uses those files. PostgreSQL must have shut down cleanly, or its recovery needs the old directory.",
         outside::left_behind(root)?,
         root.display()
     );

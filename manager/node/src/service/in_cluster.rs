@@ -71,7 +71,7 @@ pub struct Service {
     pub banned: Vec<String>,
     /// See [`failed_starts::of`].
     pub failed_starts: BTreeMap<String, String>,
-    /// The node on which it had data [`outside`] its volume when `palisade service stop` last ran.
+    /// The node on which it had data [`outside`] its volume when that was last checked.
     pub data_outside_on: Option<String>,
     /// It is meant to be stopped.
     pub is_stopped: bool,
@@ -250,6 +250,10 @@ impl Service {
     /// Where clients connect.
     pub fn endpoint(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.address?, kind::port(&self.kind)?))
+    }
+
+    pub fn is_database(&self) -> bool {
+        matches!(self.kind.as_str(), "postgresql" | "mariadb")
     }
 
     pub fn has(&self, id: &str) -> bool {

@@ -12,6 +12,7 @@ use palisade_pacemaker::cib::xml::Element;
 
 use super::in_cluster::Service;
 use crate::cib;
+use crate::message::Facts;
 
 /// The meta attribute for [`Service::data_outside_on`].
 pub const ATTRIBUTE: &str = "palisade-data-outside";
@@ -33,10 +34,17 @@ pub fn not_copied(root: &Path) -> Option<String> {
     find(root, |_| false)
 }
 
-/// The same for the unmounted volume of a service, as far as its last stop has recorded it.
-pub fn when_stopped(cib: &Cib, name: &str) -> Option<String> {
-    let node = Service::find(cib, name).ok().filter(|service| service.is_stopped)?.data_outside_on?;
-    Some(format!("'{name}' had data outside its volume on {node} when it was stopped"))
+/// The same for the unmounted volume of a service, as it was last recorded.
+pub fn recorded(cib: &Cib, name: &str) -> Option<String> {
+    let node = Service::find(cib, name).ok()?.data_outside_on?;
+    Some(format!("'{name}' had data outside its volume when {node} last checked it"))
+}
+
+/// Chooses among the findings of a volume's nodes. One that has it mounted knows better than the record.
+pub fn among(facts: &[(String, Facts)]) -> Option<(&String, &String)> {
+    let is_mounted = facts.iter().any(|(_, facts)| facts.is_mounted);
+    let mut informed = facts.iter().filter(|(_, facts)| facts.is_mounted == is_mounted);
+    informed.find_map(|(node, facts)| Some((node, facts.data_outside.as_ref()?)))
 }
 
 /// `is_covered` judges the other file systems.

@@ -3,12 +3,12 @@
 use anyhow::Result;
 use palisade_node::service::failed_starts::{PREFIX, current};
 use palisade_node::service::in_cluster::Service;
+use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 use palisade_ui::Errors;
 
 use super::Control;
-use crate::nodes::Node;
 use crate::pacemaker::Pacemaker;
 
 /// Adds and removes records to match a status.
@@ -26,12 +26,7 @@ pub fn forget(pacemaker: Pacemaker<'_>, service: &Service, node: &str) -> Result
 }
 
 /// Each manager runs this more often than failures expire.
-pub fn update_all() -> Result<()> {
-    let local = Node::local()?;
-    let pacemaker = Pacemaker(&local);
-    // A node outside the cluster has nothing to record.
-    let Ok(cib) = pacemaker.cib() else { return Ok(()) };
-    let services = Service::all(&cib);
+pub fn update_all(pacemaker: Pacemaker<'_>, cib: &Cib, services: &[Service]) -> Result<()> {
     let is_fail_count = |one: &Element| one.get("name").is_some_and(|name| name.starts_with("fail-count-"));
     let has_work =
         cib.root().walk().any(is_fail_count) || services.iter().any(|one| !one.failed_starts.is_empty());

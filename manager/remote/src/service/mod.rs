@@ -15,7 +15,19 @@ use palisade_node::service;
 use palisade_node::service::in_cluster::{ACTION_TIMEOUT, IDLE_TIMEOUT, Service};
 use palisade_pacemaker::status::Status;
 
+use crate::nodes::Node;
 use crate::pacemaker::Pacemaker;
+
+/// Stores in the CIB what a later command could no longer find out. Each manager runs this periodically.
+pub fn record_findings() -> Result<()> {
+    let local = Node::local()?;
+    let pacemaker = Pacemaker(&local);
+    // A node outside the cluster has nothing to record.
+    let Ok(cib) = pacemaker.cib() else { return Ok(()) };
+    let services = Service::all(&cib);
+    let failed_starts = failed_starts::update_all(pacemaker, &cib, &services);
+    failed_starts.and(outside::record_local(pacemaker, &services))
+}
 
 /// What a command does with a service through Pacemaker.
 pub trait Control {

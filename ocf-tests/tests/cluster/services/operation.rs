@@ -78,9 +78,12 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         let printed = shell(&lab, "alice", &format!("palisade backup {command} db 2>&1; echo exit $?")).out;
         assert!(printed.contains("is partial") && printed.ends_with("exit 3\n"), "{printed}");
     };
-    assert!(succeeds(&lab, "bob", "palisade service stop db 2>&1").contains("lack that data"));
+    // The manager's periodic check, and then a stop that no command of ours sees.
+    succeeds(&lab, "alice", "palisade service record-failures && pcs resource disable service_db --wait");
     is_partial("create");
-    // As if Pacemaker had stopped it.
+    succeeds(&lab, "alice", "palisade service start db");
+    assert!(succeeds(&lab, "bob", "palisade service stop db 2>&1").contains("lack that data"));
+    // Without that record, the previous backup counts.
     succeeds(
         &lab,
         "bob",
@@ -94,6 +97,10 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     sql("drop tablespace outside");
     succeeds(&lab, "alice", "palisade backup create db");
     healthy(&lab, "bob");
+    // Nothing shows what has happened since the last check.
+    succeeds(&lab, "alice", "palisade service stop db && palisade backup create db");
+    assert!(succeeds(&lab, "alice", "palisade backup list db").contains("unproven"));
+    succeeds(&lab, "alice", "palisade service start db && palisade service move db alice");
     succeeds(&lab, "alice", "mount -t tmpfs -o uid=postgres none /srv/db/postgresql/pg_twophase");
     shows(&lab, "bob", "palisade explain db", "pg_twophase is a mount point");
     succeeds(&lab, "alice", "umount /srv/db/postgresql/pg_twophase");
@@ -130,6 +137,34 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         "cd /srv/db/postgresql && echo broken >>postgresql.conf && kill -9 $(head -1 postmaster.pid)",
     );
     shows(&lab, "charlie", finding, "result=\"error\"");
+}
+
+#[test]
+fn another_host_with_the_address_of_a_service_is_reported() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    for (node, number) in [("alice", 1), ("bob", 2)] {
+        succeeds(&lab, node, &format!("ip address add fd43::{number}/64 dev eth0 nodad"));
+    }
+    let mac = succeeds(&lab, "charlie", "cat /sys/class/net/eth0/address");
+    let is_reported =
+        |name| shell(&lab, "alice", &format!("palisade explain {name}")).out.contains(mac.trim());
+    for (name, address) in [("four", "10.43.70.100/24"), ("six", "fd43::100/64")] {
+        let create = format!("palisade service create {name} --nbd --size 16M --on alice,bob --ip {address}");
+        succeeds(
+            &lab,
+            "alice",
+            &format!("{create} && palisade service move {name} alice && crm_resource --wait"),
+        );
+        assert!(!is_reported(name));
+        succeeds(&lab, "charlie", &format!("ip address add {address} dev eth0 nodad"));
+        shows(&lab, "bob", "palisade status", &format!("{name}: another host has its address"));
+        shows(&lab, "bob", &format!("palisade explain {name}"), mac.trim());
+    }
+    // A network that answers for every address is no second holder.
+    assert!(is_reported("six"));
+    succeeds(&lab, "charlie", "ip address add fd43::1/64 dev eth0 nodad");
+    assert!(!is_reported("six"));
 }
 
 #[test]
