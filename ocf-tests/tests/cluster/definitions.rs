@@ -4,7 +4,7 @@
 
 use crate::backups::new_repository;
 use crate::servers::{
-    LOOP_DEVICES, create_cluster, fails, interrupt, job_of, power_on, shell, shows, some_servers, succeeds,
+    LOOP_DEVICES, create_cluster, fails, interrupt, job_of, shell, shows, some_servers, succeeds,
 };
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn, staged};
@@ -185,12 +185,12 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     assert!(!explained.contains("interrupted"), "{explained}");
     // A replica that misses the end must not ask for the command again.
     succeeds(&lab, "alice", &format!(": >/tmp/said; {recover} >/tmp/said 2>&1 & {pause}; echo $! >/tmp/pid"));
-    lab.power_cut("bob").unwrap();
+    let records = "/var/lib/palisade/backups/recoveries";
+    succeeds(&lab, "bob", &format!("mount --bind -o ro {records} {records}"));
     succeeds(&lab, "alice", "kill -CONT $(cat /tmp/pid)");
-    shows(&lab, "alice", "cat /tmp/said", "web: recovered from");
-    power_on(&lab, "bob");
-    shows(&lab, "bob", "palisade drbdadm dstate web", "UpToDate/UpToDate");
-    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/palisade/backups/recoveries"), "");
+    shows(&lab, "alice", "cat /tmp/said", "'finish the recovery of web' is recorded");
+    succeeds(&lab, "bob", &format!("umount -l {records} && palisade node catch-up"));
+    assert_eq!(succeeds(&lab, "bob", &format!("ls {records}")), "");
     assert_eq!(succeeds(&lab, "bob", checksum), data);
     succeeds(&lab, "dave", "systemctl start palisade-manager");
     assert!(succeeds(&lab, "bob", "palisade export").contains("[volumes.web.snapshots]"));

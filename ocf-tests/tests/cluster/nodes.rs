@@ -429,7 +429,8 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     );
     succeeds(&lab, "bob", "ln -f /root/engine /usr/sbin/palisaded");
 
-    // These devices do not outlive their engines.
+    // These devices do not outlive their engines. A probe of the tiebreaker's device is no use of it.
+    succeeds(&lab, "charlie", "exec 3</dev/drbd/by-res/web/0; sleep 8 >/dev/null 2>&1 &");
     fails(&lab, "bob", "palisade upgrade", &["alice: 'web' is in use", "stopped at alice"]);
     assert_eq!(load.finish().1, "");
     succeeds(&lab, "alice", "umount /srv/web");
