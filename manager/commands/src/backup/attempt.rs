@@ -91,7 +91,7 @@ impl Attempt<'_> {
         } else if is_unmounted && self.view.facts.iter().any(|(_, facts)| facts.has_database) {
             // A restore, or a change since the last check, may have brought a link to such data.
             notice(&format!(
-                "{}: not mounted, so its database cannot be checked for data outside the volume",
+                "{}: not mounted, so its database cannot be checked for data outside the volume; create another backup while it runs",
                 self.view.name()
             ));
             State::Unproven

@@ -45,7 +45,7 @@ fn shared_address(service: &Service) -> Option<Problem> {
     let address = service.address?;
     let other = neighbours::other_holder(address).ok()??.map(|byte| format!("{byte:02x}")).join(":");
     let text = format!(
-        "The host with the MAC address {other} also has {address}, so clients may be using it instead. Only one of the two may keep it. Either may be a server that was replaced, and has returned with old data; see 'If most servers are lost' in nodes-reference.md."
+        "The host with the MAC address {other} also has {address}, so clients may be using it instead. If it was assigned by mistake, remove it there. If servers were replaced, either host may be an old one, with old data; see the end of 'If most servers are lost' in nodes-reference.md."
     );
     Some(problem(Level::Bad, &service.name, SHARED_ADDRESS, text, Vec::new()))
 }
