@@ -119,7 +119,7 @@ fn run(options: &Options) -> Result<()> {
         tokio::spawn(listen::unix(Arc::clone(&manager), listen::bind_unix(&options.socket)?));
         tokio::spawn(group::maintain(Arc::clone(&manager)));
         tokio::spawn(jobs::maintain(Arc::clone(&manager)));
-        tokio::spawn(upkeep::record_failures(Arc::clone(&manager)));
+        tokio::spawn(upkeep::record_findings(Arc::clone(&manager)));
         tokio::spawn(repair::maintain(Arc::clone(&manager)));
         tokio::spawn(holds::maintain(Arc::clone(&manager)));
         palisade_os::systemd::ready(None);

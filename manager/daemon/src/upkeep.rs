@@ -67,8 +67,8 @@ pub async fn run(manager: &Manager) -> Result<()> {
     }
 }
 
-/// Runs until the manager exits.
-pub async fn record_failures(manager: Arc<Manager>) {
+/// Runs until the manager exits. The command also records a database's data outside its volume.
+pub async fn record_findings(manager: Arc<Manager>) {
     loop {
         tokio::time::sleep(FAILURES_INTERVAL).await;
         if Path::new(COROSYNC_CONF).exists() {

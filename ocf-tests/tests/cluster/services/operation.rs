@@ -81,14 +81,17 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     // The manager's periodic check, and then a stop that no command of ours sees.
     succeeds(&lab, "alice", "palisade service record-failures && pcs resource disable service_db --wait");
     is_partial("create");
-    succeeds(&lab, "alice", "palisade service start db");
-    assert!(succeeds(&lab, "bob", "palisade service stop db 2>&1").contains("lack that data"));
-    // Without that record, the previous backup counts.
+    let record =
+        |verb| format!("crm_resource --resource service_db --meta --{verb}-parameter palisade-data-outside");
     succeeds(
         &lab,
-        "bob",
-        "crm_resource --resource service_db --meta --delete-parameter palisade-data-outside",
+        "alice",
+        &format!("palisade service start db && palisade service move db alice && {}", record("delete")),
     );
+    assert!(succeeds(&lab, "bob", "palisade service stop db 2>&1").contains("lack that data"));
+    assert_eq!(succeeds(&lab, "bob", &record("get")), "alice\n");
+    // Without that record, the previous backup counts.
+    succeeds(&lab, "bob", &record("delete"));
     is_partial("create");
     is_partial("verify");
     assert_eq!(succeeds(&lab, "alice", "palisade backup list db").matches("partial").count(), 2);
