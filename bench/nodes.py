@@ -3,20 +3,27 @@
 import json
 import os
 import shutil
-import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "ocf-tests/lab"))
+
+import labtest
+from labtest import Failure, Lab, Result, say, vmlab, wait_for
+
+# The scripts get these from here, so that only this module has to find the library.
+__all__ = ["Failure", "say", "vmlab", "wait_for"]
+
 TOP = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
-TOOL = f"{TOP}/ocf-tests/lab/lab"
 STATE = os.environ.get("PALISADE_BENCH_DIR", "/var/tmp/palisade-bench")
-LAB = "palisade-bench"
+TIMEOUT = 600
 
-
-class BenchError(Exception):
-    """The measurement cannot be made; shown as one sentence."""
+lab = Lab("palisade-bench", TIMEOUT)
+on = lab.on
+run = partial(labtest.run, timeout=TIMEOUT)
 
 
 class Job(NamedTuple):
@@ -30,44 +37,9 @@ class Job(NamedTuple):
     rate: bool
 
 
-def say(text: str) -> None:
-    """Shows how far the measurement is."""
-    print(text, file=sys.stderr, flush=True)
-
-
-def run(
-    argv: list[str], text: str | None = None, timeout: float = 600, check: bool = True
-) -> subprocess.CompletedProcess[str]:
-    """A command and what it says."""
-    result = subprocess.run(argv, input=text, text=True, capture_output=True, check=False, timeout=timeout)
-    if check and result.returncode:
-        why = (result.stderr or result.stdout).strip()
-        raise BenchError(f"'{' '.join(argv)}' ended with status {result.returncode}: {why}")
-    return result
-
-
-def lab(verb: str, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
-    """A command of the lab."""
-    return run([TOOL, verb, "--name", LAB, *arguments], **options)
-
-
-def on(node: str, *command: str, **options: Any) -> subprocess.CompletedProcess[str]:
-    """A command in a node."""
-    return lab("exec", node, "--", *command, **options)
-
-
-def drbd(node: str, tool: str, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
+def drbd(node: str, tool: str, *arguments: str, **options: Any) -> Result:
     """A command of the product in a node."""
     return on(node, "palisade", tool, *arguments, **options)
-
-
-def wait_for(what: str, seconds: float, condition: Callable[[], bool]) -> None:
-    """Until something holds."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise BenchError(f"{what}: not within {seconds} s")
-        time.sleep(0.05)
 
 
 def start(count: int, disks: int, size: str, stage: str | None, engine: bool = True) -> bool:
@@ -118,7 +90,7 @@ def resource(node: str, name: str) -> dict[str, Any]:
     for entry in listed:
         if entry["name"] == name:
             return entry
-    raise BenchError(f"{name} is not up on {node}")
+    raise Failure(f"{name} is not up on {node}")
 
 
 def in_sync(name: str, nodes: Iterable[str]) -> bool:
@@ -159,7 +131,7 @@ def engine_uri(node: str, name: str) -> str:
             uri = f"nbd+unix:///{export}?socket={path}"
             if name in path + export and not on(node, "timeout", "3", "nbdinfo", "--size", uri, check=False).returncode:
                 return uri
-    raise BenchError(f"no NBD export of {name} among {' '.join(sockets) or 'no sockets'}")
+    raise Failure(f"no NBD export of {name} among {' '.join(sockets) or 'no sockets'}")
 
 
 def fio(target: str, job: Job, seconds: int, area: int, *more: str) -> dict[str, float]:

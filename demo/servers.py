@@ -8,15 +8,23 @@ import datetime
 import json
 import re
 import subprocess
-import time
-from collections.abc import Callable, Iterable, Sequence
+import sys
+from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from xml.etree import ElementTree
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "ocf-tests/lab"))
+
+import labtest
+from labtest import LAB, Failure, Lab, Waiter, say
+
+# The scripts get these from here, so that only this module has to find the library.
+__all__ = ["LAB", "Failure", "say"]
 
 HERE = Path(__file__).resolve().parent
 TOP = HERE.parent
-LAB = str(TOP / "ocf-tests/lab/lab")
 
 REPLICAS = ("alice", "bob")
 # The tiebreaker. By default it runs the client.
@@ -36,11 +44,9 @@ TIMEOUT = 240
 # Pacemaker's report of a fence; the first group is the node.
 FENCED = r"pacemaker-fenced.*Operation '(?:off|reboot)' targeting (\w+) by .*: (?:OK|Done|complete)"
 
-T = TypeVar("T")
-
-
-class Failure(Exception):
-    """A command or a check has failed; shown as one sentence."""
+run = partial(labtest.run, timeout=TIMEOUT)
+# A probe may fail, because nodes come and go.
+wait_for = Waiter(TIMEOUT, pause=0.3, tolerated=(Failure,))
 
 
 class Commit(NamedTuple):
@@ -57,32 +63,6 @@ class Message(NamedTuple):
     time: float
     node: str
     text: str
-
-
-def run(argv: Sequence[str], text: str = "", timeout: float = TIMEOUT, check: bool = True) -> subprocess.CompletedProcess[str]:
-    """Runs a command with `text` as its input."""
-    try:
-        result = subprocess.run(argv, input=text, capture_output=True, errors="replace", check=False, timeout=timeout)
-    except subprocess.TimeoutExpired as error:
-        raise Failure(f"'{' '.join(argv)}' timed out after {timeout} s") from error
-    if check and result.returncode:
-        raise Failure(f"'{' '.join(argv)}' exited with status {result.returncode}: {(result.stderr or result.stdout).strip()}")
-    return result
-
-
-def wait_for(what: str, condition: Callable[[], T | None], seconds: float = TIMEOUT, interval: float = 0.3) -> T:
-    """Waits until `condition` returns a true value, and returns that. A Failure is retried, because nodes come and go."""
-    deadline = time.monotonic() + seconds
-    while True:
-        reason = ""
-        try:
-            if value := condition():
-                return value
-        except Failure as error:
-            reason = f": {error}"
-        if time.monotonic() > deadline:
-            raise Failure(f"timed out after {seconds} s waiting for {what}{reason}")
-        time.sleep(interval)
 
 
 def install(directory: Path, *variables: str) -> Path:
@@ -103,21 +83,17 @@ class Servers:
 
     def __init__(self, name: str, directory: Path, token_ms: int | None = None, client_node: str = THIRD) -> None:
         self.name, self.directory, self.token_ms, self.client_node = name, directory, token_ms, client_node
+        self.lab = Lab(name, TIMEOUT)
+        self.on = self.lab.on
         self.logs = directory / "log"
         self.programs: list[subprocess.Popen[bytes]] = []
         self.client: subprocess.Popen[bytes] | None = None
 
     # --- commands ---
 
-    def lab(self, verb: str, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
-        return run([LAB, verb, "--name", self.name, *arguments], **options)
-
-    def on(self, node: str, *command: str, **options: Any) -> subprocess.CompletedProcess[str]:
-        return self.lab("exec", node, "--", *command, **options)
-
     def spawn(self, log: str, node: str, *command: str) -> subprocess.Popen[bytes]:
         """Starts a program in a node. It exits with this process at the latest."""
-        argv = ["setpriv", "--pdeathsig", "TERM", LAB, "exec", "--name", self.name, node, "--", *command]
+        argv = ["setpriv", "--pdeathsig", "TERM", *self.lab.argv(node, *command)]
         with (self.logs / log).open("wb") as output:
             self.programs.append(subprocess.Popen(argv, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output))
         return self.programs[-1]

@@ -8,10 +8,20 @@ import sys
 import time
 import typing
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parent / "lab"))
+
+import labtest
+from labtest import Failure, Lab, Result, Waiter, vmlab
+
+# The tests get these from here, so that only this module has to find the library.
+__all__ = ["Failure", "Waiter", "vmlab"]
+
 TOP = pathlib.Path(__file__).resolve().parent.parent
-LAB = os.environ.get("LAB_NAME", "packages")
 NODES = ("alice", "bob", "charlie")
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", TOP / "target")).resolve()
+
+lab = Lab(os.environ.get("LAB_NAME", "packages"))
+on = lab.sh
 
 # The README's, with the disks and addresses of the lab.
 CONFIGURATION = """resource r0 {
@@ -41,17 +51,9 @@ fail() { echo "$*"; exit 1; }
 """
 
 
-class Failed(Exception):
-    """What a person has to know about it."""
-
-
-def run(*command: str | pathlib.Path, check: bool = True, **environment: str) -> subprocess.CompletedProcess[str]:
-    """Run a command with its output caught."""
-    done = subprocess.run(command, text=True, capture_output=True, check=False, env=os.environ | environment)
-    if check and done.returncode:
-        words = " ".join(str(word) for word in command)
-        raise Failed(f"status {done.returncode} of: {words}\n{done.stdout}{done.stderr}")
-    return done
+def run(*command: str | pathlib.Path, check: bool = True, **environment: str) -> Result:
+    """Run a command on this machine, with additional environment variables."""
+    return labtest.run(command, check=check, environment=environment)
 
 
 @functools.cache
@@ -65,23 +67,9 @@ def passed(text: str) -> None:
     print(f"[{time.monotonic() - began():4.0f} s] {text}", flush=True)
 
 
-def lab(*words: str) -> subprocess.CompletedProcess[str]:
-    """A command of the cluster lab."""
-    return run(TOP / "ocf-tests/lab/lab", words[0], "--name", LAB, *words[1:])
-
-
-def on(node: str, command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-    """Run a line of shell in a node."""
-    return run(TOP / "ocf-tests/lab/lab", "exec", "--name", LAB, node, "--", "sh", "-c", command, check=check)
-
-
 def wait(node: str, command: str, seconds: float = 90) -> None:
     """Wait until a line of shell succeeds in a node."""
-    give_up = time.monotonic() + seconds
-    while (done := on(node, command, check=False)).returncode:
-        if time.monotonic() > give_up:
-            raise Failed(f"{node}: not within {seconds:.0f} s: {command}\n{done.stdout}{done.stderr}")
-        time.sleep(0.3)
+    labtest.wait_for(f"a command to succeed on {node}", seconds, lambda: on(node, command), pause=0.3, tolerated=(Failure,))
 
 
 def install(node: str, files: str) -> str:
@@ -95,7 +83,7 @@ def in_overlay(script: str, folder: pathlib.Path, root: pathlib.Path, given: str
     done = subprocess.run(["unshare", "--mount", "--net", "--uts", "--pid", "--fork", "--kill-child", "sh", "-c",
                            OVERLAY + script, "rpm", folder, root], input=given, text=True, capture_output=True, check=False)
     if done.returncode or "scriptlet failed" in done.stderr:
-        raise Failed(f"rpm: status {done.returncode}\n{done.stdout}{done.stderr}")
+        raise Failure(f"rpm: status {done.returncode}\n{done.stdout}{done.stderr}")
     return done.stdout
 
 
@@ -104,7 +92,7 @@ def exit_status(test: typing.Callable[[], None]) -> int:
     began()
     try:
         test()
-    except (Failed, LookupError, subprocess.CalledProcessError) as failed:
+    except (Failure, LookupError, subprocess.CalledProcessError) as failed:
         print(f"{pathlib.Path(sys.argv[0]).name}: {failed}", getattr(failed, "stderr", None) or "", file=sys.stderr)
         return 1
     return 0

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from packaged import TARGET, TOP, Failed, run
+from packaged import TARGET, TOP, Failure, run
 
 CACHE = TARGET / "kubernetes"
 
@@ -33,7 +33,7 @@ def grpc() -> Path:
 def kubernetes() -> None:
     def conda(path: Path) -> None:
         if not shutil.which("micromamba"):
-            raise Failed("install micromamba, which fetches Kubernetes from conda-forge")
+            raise Failure("install micromamba, which fetches Kubernetes from conda-forge")
         run("micromamba", "create", "--yes", "--prefix", path, "--override-channels", "--channel", "conda-forge",
             *(f"kubernetes-{part}=1.34" for part in ("server", "node", "client")), "kubernetes-helm", "etcd")
 

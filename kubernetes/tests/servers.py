@@ -3,14 +3,13 @@
 import json
 import os
 import shutil
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from downloads import CACHE
-from packaged import LAB, NODES, TARGET, TOP, Failed, lab, on, passed
+from packaged import NODES, TARGET, TOP, Waiter, lab, on, passed
 
 POOL = "/var/lib/volumes"
 # systemd ignores the devices in /etc/fstab when it runs in a container.
@@ -25,7 +24,9 @@ ExecStart=mount /dev/vdb {POOL}
 WantedBy=local-fs.target"""
 PROGRAMS = Path(os.environ.get("PALISADE_PROGRAMS", TARGET / "debug"))
 # Its path is short enough for sockets.
-SHARED = Path(f"/run/palisade-test-{LAB}")
+SHARED = Path(f"/run/palisade-test-{lab.name}")
+
+until = Waiter(180, pause=0.5)
 
 
 @contextmanager
@@ -35,7 +36,7 @@ def cleaned_up(keep: bool) -> Iterator[None]:
         yield
     finally:
         if keep:
-            print(f"to clean up: ocf-tests/lab/lab down --name {LAB} && rm -r {SHARED}")
+            print(f"to clean up: ocf-tests/lab/lab down --name {lab.name} && rm -r {SHARED}")
         else:
             lab("down")
             shutil.rmtree(SHARED)
@@ -63,16 +64,6 @@ def volumes(node: str = "alice") -> dict[str, Any]:
 
 def get(path: str, node: str = "alice") -> Any:
     return json.loads(on(node, f"curl -sSf --unix-socket /run/palisade/manager/api.sock http://localhost/v1/{path}").stdout)
-
-
-def until(what: str, check: Callable[[], Any], seconds: float = 180) -> Any:
-    """Returns the first true result."""
-    deadline = time.monotonic() + seconds
-    while not (result := check()):
-        if time.monotonic() > deadline:
-            raise Failed(f"timed out waiting for {what}")
-        time.sleep(0.5)
-    return result
 
 
 def assert_empty() -> None:

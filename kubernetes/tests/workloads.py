@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import cluster
 from cluster import items, kubectl
-from packaged import NODES, Failed, lab, on, passed, wait
+from packaged import NODES, Failure, lab, on, passed, wait
 from servers import POOL, SHARED, get, until, volumes
 
 FAULTS = ("power cut", "partition")
@@ -242,10 +242,10 @@ def bad_values() -> None:
                          ("eviction.afterSeconds=2s", "schema"), ("storageClass.parameters.replica=3", "schema")):
         try:
             cluster.helm("upgrade", f"--set {value}")
-        except Failed as error:
+        except Failure as error:
             assert cause in str(error), error
         else:
-            raise Failed(f"{value} was accepted")
+            raise Failure(f"{value} was accepted")
     passed("invalid values, and changes that would not work, are refused")
 
 

@@ -1,39 +1,17 @@
-"""What the fault tests share: commands with limits, and waiting for what has to happen."""
+"""The lab's helpers, with the defaults of the fault tests."""
 
-import subprocess
-import time
+import sys
+from functools import partial
+from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "lab"))
 
-class TestFailed(Exception):
-    """The product broke a promise, or does not recover; the text says which."""
+import labtest
+from labtest import Failure as TestFailed
 
+TIMEOUT = 60
 
-def run(argv, text=None, timeout=60, check=True):
-    """Run a command to its end; TestFailed with what it complained about."""
-    try:
-        result = subprocess.run(argv, input=text, text=True, capture_output=True, check=False,
-                                timeout=timeout)
-    except subprocess.TimeoutExpired as error:
-        raise TestFailed(f"'{' '.join(argv)}' did not end within {timeout} s") from error
-    if check and result.returncode:
-        raise TestFailed(f"'{' '.join(argv)}' ended with status {result.returncode}: "
-                         f"{(result.stderr or result.stdout).strip()}")
-    return result
-
-
-def wait_for(what, seconds, condition, pause=0.05):
-    """Wait until condition() returns something true, and return it.
-
-    An exception of a command counts as false: nodes come and go here."""
-    deadline = time.monotonic() + seconds
-    last = None
-    while True:
-        try:
-            if value := condition():
-                return value
-            last = None
-        except (TestFailed, ValueError, IndexError, KeyError) as error:
-            last = error
-        if time.monotonic() > deadline:
-            raise TestFailed(f"{what}: not within {seconds} s" + (f" ({last})" if last else ""))
-        time.sleep(pause)
+Lab = partial(labtest.Lab, timeout=TIMEOUT)
+run = partial(labtest.run, timeout=TIMEOUT)
+# A probe may fail or print nothing, because nodes come and go.
+wait_for = partial(labtest.wait_for, tolerated=(TestFailed, ValueError, IndexError, KeyError))

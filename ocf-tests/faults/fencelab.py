@@ -13,7 +13,7 @@ import sys
 import time
 import xml.etree.ElementTree as ElementTree
 
-from common import TestFailed, run, wait_for
+from common import Lab, TestFailed, wait_for
 
 HERE = os.path.dirname(os.path.realpath(__file__))
 TOP = os.path.dirname(os.path.dirname(HERE))
@@ -112,6 +112,8 @@ class Cluster:
 
     def __init__(self, name, stage, directory, size):
         self.name, self.directory = name, directory
+        self.lab = Lab(name)
+        self.on = self.lab.on
         self.reports = f"{directory}/report"
         for writer in WRITERS:
             os.makedirs(f"{self.reports}/{writer}")
@@ -128,12 +130,6 @@ class Cluster:
         self.addresses = {node["name"]: node["addresses"]["repl"] for node in status}
 
     # --- commands ---
-
-    def lab(self, verb, *arguments, **options):
-        return run([f"{LAB_DIRECTORY}/lab", verb, "--name", self.name, *arguments], **options)
-
-    def on(self, node, *command, **options):
-        return self.lab("exec", node, "--", *command, **options)
 
     def drbdadm(self, node, *arguments, **options):
         return self.on(node, "palisade", "drbdadm", *arguments, **options)

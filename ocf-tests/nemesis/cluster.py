@@ -16,7 +16,7 @@ import blocks
 from disks import Disk
 from fusefile import Mode
 from plan import Plan
-from support import HERE, LAB_DIRECTORY, HarnessError, lab, labsys, wait_until
+from support import HERE, LAB, HarnessError, Lab, lab, labsys, wait_until
 
 RESOURCE = "r0"
 # Where the nodes see this directory, and the directory of the fencing socket.
@@ -93,9 +93,8 @@ class Cluster(contextlib.ExitStack):
         return self._run(["exec", "--name", self._name, node, "--", *command], timeout)
 
     def spawn(self, node: str, *command: str) -> subprocess.Popen[bytes]:
-        return subprocess.Popen([LAB_DIRECTORY / "lab", "exec", "--name", self._name, node, "--", *command], bufsize=0,
-                                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                                start_new_session=True)
+        return subprocess.Popen(Lab(self._name).argv(node, *command), bufsize=0, stdin=subprocess.PIPE,
+                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
 
     def drbdadm(self, node: str, command: str, target: str = "") -> bool:
         """`target` is appended to the resource's name: ":PEER" or "/VOLUME"."""
@@ -169,7 +168,7 @@ class Cluster(contextlib.ExitStack):
     def _run(self, arguments: list[str], timeout: float) -> tuple[bool, str]:
         # No pipe: a daemon that the command starts would keep it open.
         with tempfile.TemporaryFile("w+", errors="replace") as output:
-            child = subprocess.Popen([LAB_DIRECTORY / "lab", *arguments], stdin=subprocess.DEVNULL, stdout=output,
+            child = subprocess.Popen([LAB, *arguments], stdin=subprocess.DEVNULL, stdout=output,
                                      stderr=output, start_new_session=True)
             try:
                 child.wait(timeout)

@@ -18,7 +18,7 @@ STAND_IN = '#!/bin/sh\necho "$1"; cat'
 def adapter(action: str, *arguments: str, error: str = "", **options: object) -> str:
     options = dict(line.split() for line in example("ovirt", "managers").splitlines()) | options
     words = shlex.join([action, json.dumps(options), "postgresql://user:password@localhost/db", "42", *arguments])
-    done = on("dave", f"cd /usr/share/ovirt-engine/managedblock && runuser -u ovirt -- ./palisade-adapter {words} 2>&1", False)
+    done = on("dave", f"cd /usr/share/ovirt-engine/managedblock && runuser -u ovirt -- ./palisade-adapter {words} 2>&1", check=False)
     tag, _, result = done.stdout.strip().partition(":")
     assert (done.returncode, tag) == ((1, "error") if error else (0, "42")) and error in result, (action, done.stdout)
     assert "\n" not in result and "password" not in result, result
@@ -98,7 +98,7 @@ def attachments() -> None:
         return on("alice", f"stat -L -c %U:%G {path}").stdout.strip()
 
     def refused(action: str, request: str, error: str) -> None:
-        done = on("alice", f"printf %s {shlex.quote(request)} | {HELPER}-palisade {action} 2>&1", False)
+        done = on("alice", f"printf %s {shlex.quote(request)} | {HELPER}-palisade {action} 2>&1", check=False)
         assert done.returncode == 1 and done.stdout.startswith("palisade: ") and error in done.stdout, done.stdout
 
     for step in (connect, connect, disconnect, disconnect):
