@@ -1,11 +1,9 @@
 #!/bin/bash
 # Sourced by the tests that run Corosync and Pacemaker on vm1 and vm2 without systemd, with a fence device that cuts the power.
 
-vmlab=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/vmlab
+# shellcheck source-path=SCRIPTDIR
+. "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/../lab/labtest.sh"
 fence_device=
-
-sh_on() { "$vmlab" exec -t 300 "$1" -- sh -c "set -eu; $2"; }
-other() { if [[ $1 == vm1 ]]; then echo vm2; else echo vm1; fi; }
 
 # Emulated machines on a busy computer stand still for seconds: the token is long.
 corosync_configuration() {

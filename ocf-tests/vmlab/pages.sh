@@ -24,6 +24,3 @@ follow() {
         on "$vm" "set -e; $commands" || fail "block $1 of '$section' on $vm"
     done
 }
-
-# await VM COMMAND
-await() { on "$1" "until $2; do sleep 0.5; done" || fail "timed out waiting for '$2' on $1"; }

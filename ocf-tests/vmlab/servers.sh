@@ -1,10 +1,9 @@
 #!/bin/bash
 # Sourced by the tests that run `palisade` over ssh: machines that reach each other, and helpers for their steps.
 
-vmlab=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/vmlab
-export VMLAB_CACHE=${VMLAB_CACHE:-/var/tmp/palisade-vmlab}
-VMLAB_STATE=$(mktemp -d "${TMPDIR:-/tmp}/palisade-servers.XXXXXX")
-export VMLAB_STATE
+# shellcheck source-path=SCRIPTDIR
+. "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/../lab/labtest.sh"
+create_vm_state servers
 
 cleanup() {
     local status=$? vm
@@ -17,12 +16,7 @@ cleanup() {
 }
 trap cleanup EXIT
 
-now() { cut -d. -f1 /proc/uptime; }
-begin=$(now)
-step() { printf '[%3d s] %s\n' "$(($(now) - begin))" "$*"; }
-fail() { echo "FAILED: $*" >&2; exit 1; }
-on() { "$vmlab" exec -t 600 "$1" -- sh -c "$2"; }
-like() { [[ $2 =~ $3 ]] || fail "$1: '$2' is not like '$3'"; }
+on() { on_vm 600 "$@"; }
 
 # build_image NAME [OPTION]...: builds it once, with ssh. The options are those of `vmlab build`.
 build_image() {
