@@ -212,7 +212,7 @@ def lost_host(image: str) -> None:
 
 def hidden_snapshot() -> None:
     image = datastore("mkfs", 6, SIZE=8)
-    on("alice", f"palisade volume snapshot {image} one-0")
+    on("alice", f"palisade snapshots create {image} one-0")
     # As if bob had been down.
     on("bob", f"rm {POOL}/{image}.one-0")
     lab("partition", "alice")

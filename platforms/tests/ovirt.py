@@ -177,18 +177,18 @@ def bad_input() -> None:
 
 
 def foreign_volumes() -> None:
-    on("bob", f"palisade volume create {OTHER} --size 8M --replicas 2 && palisade volume snapshot {NAME} {OTHER}")
+    on("bob", f"palisade volume create {OTHER} --size 8M --replicas 2 && palisade snapshots create {NAME} {OTHER}")
     adapter("delete_volume", OTHER)
     adapter("delete_volume", DISK, prefix="second")
     adapter("remove_snapshot", OTHER, DISK)
     assert set(volumes()) == {NAME, OTHER} and labels(NAME) == [OTHER]
     adapter("create_volume", OTHER, "1")
-    on("bob", f"palisade volume snapshot ovirt.{OTHER} ovirt-2027")
+    on("bob", f"palisade snapshots create ovirt.{OTHER} ovirt-2027")
     adapter("delete_volume", OTHER)
     # rm fails if the driver has deleted the snapshot.
     for node in ("bob", "alice"):
         on(node, f"rm {POOL}/ovirt.{OTHER}.ovirt-2027")
-    on("bob", f"palisade volume delete --yes {OTHER} && palisade volume snapshots delete --yes {NAME} {OTHER}")
+    on("bob", f"palisade volume delete --yes {OTHER} && palisade snapshots delete --yes {NAME} {OTHER}")
     passed("other volumes and snapshots stay")
 
 
