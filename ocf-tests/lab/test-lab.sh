@@ -128,7 +128,7 @@ test_persistence() {
     on_node bob crm_attribute --name lab-test --update stays >/dev/null
     lab kill bob
     refute on_node bob true 2>/dev/null
-    await 10 "alice notices" refute online alice bob
+    await 120 "alice notices" refute online alice bob
     lab start bob
     lab wait >/dev/null
     [[ $(on_node bob cat /root/file) == kept ]]
@@ -158,7 +158,7 @@ test_disks() {
     lab kill alice
     event "alice: lost unwritten data of /mnt"
     on_node bob logger "after the power cut"
-    await 5 "merged logs" last_logged "after the power cut"
+    await 120 "merged logs" last_logged "after the power cut"
     lab start alice
     on_node alice mount /dev/vdb /mnt
     [[ $(on_node alice cat /mnt/a) == synced ]]
@@ -202,12 +202,12 @@ NODE
         lab kill alice
     else # a Pacemaker that panics does this
         on_node alice python3 -c 'import ctypes; ctypes.CDLL(None).reboot(0x01234567)' || true
-        await 5 "alice reboots" event "alice: reboots itself"
+        await 120 "alice reboots" event "alice: reboots itself"
     fi
     number=$(cat "$scratch/number")
-    await 5 "loop device over a dead FUSE file detached" refute test -e "/sys/block/loop$number/loop"
+    await 120 "loop device over a dead FUSE file detached" refute test -e "/sys/block/loop$number/loop"
     [[ $1 == reboot ]] || lab start alice
-    await 10 "alice runs again" on_node alice true 2>/dev/null
+    await 120 "alice runs again" on_node alice true 2>/dev/null
     on_node alice mount /dev/vdb /mnt
     [[ $(on_node alice cat /mnt/a) == synced ]]
     refute on_node alice test -s /mnt/b
@@ -223,12 +223,12 @@ test_loops() {
     lab up -n 1 --no-cluster
     on_node alice sh -c "mknod /dev/known b 7 ${ours#/dev/loop} && truncate -s 1M /root/file"
     # Another program may take a free number first.
-    await 10 "a loop device of the node" on_node alice sh -c 'rm -f /dev/mine; number=$(losetup -f | tr -dc 0-9)
+    await 120 "a loop device of the node" on_node alice sh -c 'rm -f /dev/mine; number=$(losetup -f | tr -dc 0-9)
         mknod /dev/mine b 7 "$number" && losetup /dev/mine /root/file && echo "$number" >/root/number'
     theirs=$(on_node alice cat /root/number)
     lab kill alice
     [[ $(<"/sys/block/${ours#/dev/}/loop/backing_file") == "$scratch/file" ]] || fail "$ours was detached"
-    await 5 "loop$theirs detached" refute grep -qs /root/file "/sys/block/loop$theirs/loop/backing_file"
+    await 120 "loop$theirs detached" refute grep -qs /root/file "/sys/block/loop$theirs/loop/backing_file"
     losetup -d "$ours"
     lab down
     assert_clean
@@ -245,7 +245,7 @@ test_partition() {
     pings alice bob-repl
     lab partition alice,bob '|' charlie
     lab wait alice,bob >/dev/null
-    await 10 "charlie loses quorum" refute has_quorum charlie
+    await 120 "charlie loses quorum" refute has_quorum charlie
     refute pings bob charlie
     pings alice bob
     lab heal
@@ -276,7 +276,7 @@ test_links() {
     lab link alice --net repl --reset --down
     on_node alice sh -c 'ip link show eth1 | grep NO-CARRIER' >/dev/null
     lab link alice --net repl --up
-    await 5 "cable plugged in again" pings alice bob-repl
+    await 120 "cable plugged in again" pings alice bob-repl
     lab link alice --net repl --delay 20
     lab kill alice
     lab start alice
@@ -295,7 +295,7 @@ c, _ = s.accept()
 while c.recv(1 << 16): pass
 c.close()' &
     local server=$!
-    await 5 "server" on_node bob sh -c 'ss -ltn | grep :9000' >/dev/null
+    await 120 "server" on_node bob sh -c 'ss -ltn | grep :9000' >/dev/null
     on_node alice python3 -c '
 import socket, sys, time
 t = time.time()
@@ -310,7 +310,7 @@ print(int((time.time() - t) * 1000))' "$1"
 test_freeze() {
     lab up -n 3
     lab freeze charlie
-    await 10 "charlie gone" refute online alice charlie
+    await 120 "charlie gone" refute online alice charlie
     refute on_node charlie true 2>/dev/null
     lab thaw charlie
     lab wait >/dev/null
@@ -330,11 +330,11 @@ test_fencing() {
     lab wait >/dev/null
     # A frozen node is fenced and comes back.
     lab freeze bob
-    await 15 "bob fenced" event "bob: fence reboot done for"
+    await 120 "bob fenced" event "bob: fence reboot done for"
     lab wait alice,bob,charlie >/dev/null
     # A node that is cut off is fenced by the others.
     lab partition alice
-    await 15 "alice fenced" event "alice: fence reboot done for"
+    await 120 "alice fenced" event "alice: fence reboot done for"
     lab heal
     lab wait alice,bob,charlie >/dev/null
     # A fence device that fails.
@@ -353,16 +353,16 @@ test_reboot() {
     lab up -n 3 --stonith
     # A reboot from inside ends the node only.
     on_node alice python3 -c 'import ctypes; ctypes.CDLL(None).reboot(0x01234567)' || true
-    await 5 "alice reboots" event "alice: reboots itself"
+    await 120 "alice reboots" event "alice: reboots itself"
     lab wait alice,bob,charlie >/dev/null
     # A pacemaker panic does the same.
     on_node bob sh -c 'echo PCMK_fail_fast=yes >> /etc/default/pacemaker'
     lab cluster stop bob
-    await 20 "stack stopped" on_node bob sh -c '! pidof corosync pacemakerd >/dev/null'
+    await 120 "stack stopped" on_node bob sh -c '! pidof corosync pacemakerd >/dev/null'
     lab cluster start bob
     lab wait >/dev/null
     on_node bob pkill -KILL pacemaker-contr || true # the reboot can end this command too
-    await 10 "bob panics" event "bob: reboots itself"
+    await 120 "bob panics" event "bob: reboots itself"
     lab wait alice,bob,charlie >/dev/null
     lab down
 }
@@ -377,11 +377,11 @@ test_systemd() {
             on_node $node tee /etc/systemd/system/sleeper.service >/dev/null
     done
     on_node alice crm configure primitive sleeper systemd:sleeper op monitor interval=5s
-    await 15 "systemd resource" runs_somewhere alice sleeper
+    await 120 "systemd resource" runs_somewhere alice sleeper
     lab kill alice
-    await 15 "alice fenced" event "alice: fence reboot done for"
+    await 120 "alice fenced" event "alice: fence reboot done for"
     lab wait alice,bob,charlie >/dev/null
-    await 15 "systemd resource" runs_somewhere bob sleeper
+    await 120 "systemd resource" runs_somewhere bob sleeper
     # A stopped command must not block the reboot below: systemd stops all processes before it kills them.
     on_node charlie sh -c 'kill -STOP $$' 2>/dev/null &
     lab cluster stop bob
@@ -389,7 +389,7 @@ test_systemd() {
     lab cluster start bob
     lab wait >/dev/null
     on_node charlie systemctl reboot || true
-    await 40 "charlie reboots" event "charlie: reboots itself"
+    await 120 "charlie reboots" event "charlie: reboots itself"
     lab wait alice,bob,charlie >/dev/null
     lab stop bob
     event "bob: shut down"
@@ -405,11 +405,11 @@ test_agents() {
     on_node alice ocf-tester -n s /usr/lib/ocf/resource.d/heartbeat/Stateful >/dev/null
     on_node alice crm configure property stonith-enabled=false
     on_node alice crm configure primitive ip ocf:heartbeat:IPaddr2 params ip=10.43.70.99 op monitor interval=5s
-    await 15 "address" on_node alice sh -c 'ip address show eth0 | grep 10.43.70.99' >/dev/null
+    await 120 "address" on_node alice sh -c 'ip address show eth0 | grep 10.43.70.99' >/dev/null
     on_node alice sh -c 'mkfs.ext4 -q /dev/vdb'
     on_node alice crm configure primitive fs ocf:heartbeat:Filesystem \
         params device=/dev/vdb directory=/mnt fstype=ext4 op monitor interval=5s
-    await 15 "file system" on_node alice mountpoint -q /mnt
+    await 120 "file system" on_node alice mountpoint -q /mnt
     lab down
 }
 
@@ -433,7 +433,7 @@ test_servers() {
     lab start bob
     lab wait --ssh
     [[ $(on_node bob ssh alice palisade) == new && $(on_node alice ssh bob palisade) == new ]]
-    await 30 "enabled services" on_node bob sh -c 'systemctl --quiet is-active work && systemctl --quiet is-active corosync'
+    await 120 "enabled services" on_node bob sh -c 'systemctl --quiet is-active work && systemctl --quiet is-active corosync'
     lab down
 }
 

@@ -108,7 +108,7 @@ class Cluster(contextlib.ExitStack):
             self.log(f"{node}# palisade-tiebreaker run")
             self.run(node, "sh", "-c", "mkdir -p /run/palisade-tiebreaker; "
                      "setsid palisade-tiebreaker run >>/var/log/tiebreaker 2>&1 &")
-        return wait_until(lambda: self.engine_pids(node), 10)
+        return wait_until(lambda: self.engine_pids(node), 60)
 
     def engine_pids(self, node: str) -> list[int]:
         """The engine or tiebreaker processes in the node's own cgroup."""

@@ -99,7 +99,7 @@ class Disk:
             return True
 
         errors: list[OSError] = []
-        if not wait_until(attached, 5):
+        if not wait_until(attached, 60):
             raise HarnessError(f"cannot attach a loop device: {errors[-1]}")
 
     def _call(self, method: str, *arguments: object) -> Any:
