@@ -56,7 +56,7 @@ export function snapshot({ name, members }, status) {
         obstacle: ambiguity(name, members, status),
         field: { label: "Label", placeholder: "Default: the current time" },
         body: label => ({ action: "create-snapshot", name, label: label || null }),
-        argv: label => ["palisade", "volume", "snapshot", "--", name, ...(label ? [label] : [])],
+        argv: label => ["palisade", "snapshots", "create", "--", name, ...(label ? [label] : [])],
     };
 }
 

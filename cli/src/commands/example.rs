@@ -66,7 +66,7 @@ pub fn run(args: &Args) -> i32 {
         Some(name) => example(name, args),
     };
     result.unwrap_or_else(|why| {
-        Failure::new(EXIT_USAGE, format!("palisade example: {}.", report(&*why))).report()
+        Failure::new(EXIT_USAGE, format!("palisade config example: {}.", report(&*why))).report()
     })
 }
 
@@ -109,7 +109,7 @@ fn example(name: &str, args: &Args) -> Result<i32> {
     }
     if params.invents_ip() && !matches!(params.volume.shape, Shape::Floating) {
         errln!(
-            "palisade example: {} is a placeholder. Use --ip to set the address that clients connect to.",
+            "palisade config example: {} is a placeholder. Use --ip to set the address that clients connect to.",
             params.ip().ip
         );
     }
@@ -118,13 +118,13 @@ fn example(name: &str, args: &Args) -> Result<i32> {
     if !params.volume.resource.chars().all(is_allowed) {
         let name = &params.volume.resource;
         errln!(
-            "palisade example: ocf:palisade:drbd does not accept the name \"{name}\"; rename the resource."
+            "palisade config example: ocf:palisade:drbd does not accept the name \"{name}\"; rename the resource."
         );
         code = EXIT_INCOMPLETE;
     }
     for line in printed.needs.iter().filter(|line| !line.is_present) {
         errln!(
-            "palisade example: resource '{}' in drbd.conf is missing: {}",
+            "palisade config example: resource '{}' in drbd.conf is missing: {}",
             params.volume.resource,
             line.text
         );

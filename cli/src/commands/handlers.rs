@@ -1,17 +1,11 @@
 //! `palisade monitor notify` and `palisade snapshots resync`: each executes a program of its own, which is installed with the handlers.
 
-use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use clap::Subcommand;
-use palisade_os::program::{Program, SNAPSHOT};
+use palisade_os::program::Program;
 use palisade_ui::errln;
 
-use super::snapshots;
-
-/// As the handlers' program exits for an unknown command.
-const EXIT_USAGE: i32 = 2;
 const EXIT_NOT_FOUND: i32 = 127;
 
 /// Test the notification sinks and show delivery status
@@ -42,19 +36,4 @@ pub fn exec_program(program: Program, words: &[String]) -> i32 {
         Err(error) => errln!("palisade: {error}"),
     }
     EXIT_NOT_FOUND
-}
-
-/// `palisade snapshot` differs from `palisade snapshots` by one letter, and its empty list could be mistaken for the other's.
-pub fn exec_snapshot_alias(words: &[String]) -> i32 {
-    let verb = words.first().map_or("", String::as_str);
-    if verb != "list" && snapshots::Command::has_subcommand(verb) {
-        errln!("palisade snapshot: unknown command '{verb}'. Did you mean 'palisade snapshots {verb}'?");
-        return EXIT_USAGE;
-    }
-    if std::io::stderr().is_terminal() {
-        errln!(
-            "note: this is 'palisade snapshots resync'; for the snapshots of a volume, run 'palisade snapshots'"
-        );
-    }
-    exec_program(SNAPSHOT, words)
 }

@@ -42,7 +42,7 @@ pub fn run(args: &Args) -> i32 {
     match ended {
         Ok(()) => 0,
         Err(why) => {
-            errln!("palisade metrics: {}.", report(&*why));
+            errln!("palisade monitor metrics: {}.", report(&*why));
             1
         }
     }

@@ -20,6 +20,7 @@ mod service;
 mod snapshots;
 mod split_brain;
 mod status;
+mod stored;
 mod tls;
 mod top;
 mod upgrade;
@@ -28,12 +29,12 @@ mod watch;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use palisade_commands::serve::serve;
-use palisade_commands::{apply, recover, upgrade_engine};
+use palisade_commands::{apply, recover};
 use palisade_drbd_tools::{client, texts};
 use palisade_inspect::fence;
 use palisade_os::program;
 use palisade_ui::text::suggestion;
-use palisade_ui::{EXIT_USAGE, errln, print};
+use palisade_ui::{EXIT_USAGE, errln, journal, print};
 
 use crate::outcome::exit_status;
 use crate::{generate, help};
@@ -96,39 +97,15 @@ enum Command {
     Job(Job),
     Upgrade(upgrade::Args),
     Client(client::Args),
-    #[command(flatten)]
-    Alias(Alias),
     // Only `make install` runs this.
     #[command(hide = true)]
     Generate(generate::Args),
-}
-
-/// The top-level commands of earlier releases. [`help::ALIASES`] hides them.
-#[derive(Debug, Subcommand)]
-enum Alias {
-    #[command(flatten)]
-    Cluster(ClusterTool),
-    #[command(flatten)]
-    Repair(Repair),
-    #[command(flatten)]
-    Monitor(Monitor),
-    #[command(flatten)]
-    Config(Configuration),
-    Snapshot(handlers::Snapshot),
-    View(view::Args),
-    UpgradeEngine(upgrade_engine::Args),
 }
 
 #[derive(Debug, Subcommand)]
 enum Cluster {
     #[command(flatten)]
     Manage(cluster::Command),
-    #[command(flatten)]
-    Tool(ClusterTool),
-}
-
-#[derive(Debug, Subcommand)]
-enum ClusterTool {
     Fence(fence::Args),
     Tls(tls::Args),
     Report(report::Args),
@@ -148,17 +125,11 @@ enum Volume {
     Manage(Box<volume::Command>),
     #[command(display_order = 1)]
     Show(show::Volume),
-    #[command(flatten)]
-    Repair(Repair),
+    Scrub(scrub::Args),
+    SplitBrain(split_brain::Args),
     /// Execute requests from another node, read from standard input
     #[command(hide = true)]
     Serve,
-}
-
-#[derive(Debug, Subcommand)]
-enum Repair {
-    Scrub(scrub::Args),
-    SplitBrain(split_brain::Args),
 }
 
 #[derive(Debug, Subcommand)]
@@ -219,6 +190,7 @@ pub fn describe() -> clap::Command {
 
 /// Runs `palisade` with these arguments, and returns the exit status.
 pub fn main(args: &[String]) -> i32 {
+    let args = &if journal::is_unattended() { stored::respell(args) } else { args.to_vec() };
     let called = std::iter::once("palisade").chain(args.iter().map(String::as_str));
     let matches = describe().try_get_matches_from(called).inspect(dry_run::enable_if_requested);
     match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
@@ -249,11 +221,9 @@ fn syntax_error(words: &[String]) -> Option<String> {
 fn run(command: Command) -> i32 {
     match command {
         Command::Cluster(Cluster::Manage(command)) => cluster::run(&command),
-        Command::Cluster(Cluster::Tool(tool)) | Command::Alias(Alias::Cluster(tool)) => match tool {
-            ClusterTool::Fence(args) => fence::run(&args),
-            ClusterTool::Tls(args) => tls::run(&args),
-            ClusterTool::Report(args) => exit_status("report", report::run(&args)),
-        },
+        Command::Cluster(Cluster::Fence(args)) => fence::run(&args),
+        Command::Cluster(Cluster::Tls(args)) => tls::run(&args),
+        Command::Cluster(Cluster::Report(args)) => exit_status("cluster report", report::run(&args)),
         Command::Node(Node::List(args)) => exit_status("node", args.run()),
         Command::Node(Node::Show(args)) => exit_status("node", args.run()),
         Command::Node(Node::Manage(command)) => node::run(&command),
@@ -262,29 +232,26 @@ fn run(command: Command) -> i32 {
         Command::Volume(Volume::Manage(command)) => volume::run(&command),
         Command::Volume(Volume::Serve) => exit_status("volume", serve(std::io::stdin(), std::io::stdout())),
         Command::Volume(Volume::Show(args)) => exit_status("volume", args.run()),
-        Command::Volume(Volume::Repair(repair)) | Command::Alias(Alias::Repair(repair)) => match repair {
-            Repair::Scrub(args) => scrub::run(&args),
-            Repair::SplitBrain(args) => split_brain::run(&args),
-        },
+        Command::Volume(Volume::Scrub(args)) => scrub::run(&args),
+        Command::Volume(Volume::SplitBrain(args)) => split_brain::run(&args),
         Command::Snapshots(Snapshots::Manage(command)) => exit_status("snapshots", snapshots::run(&command)),
-        Command::Snapshots(Snapshots::View(args)) | Command::Alias(Alias::View(args)) => view::run(&args),
+        Command::Snapshots(Snapshots::View(args)) => view::run(&args),
         Command::Snapshots(Snapshots::Resync(args)) => handlers::exec_program(program::SNAPSHOT, &args.words),
-        Command::Alias(Alias::Snapshot(args)) => handlers::exec_snapshot_alias(&args.words),
         Command::Backup(Backup::Manage(command)) => backup::run(&command),
         Command::Backup(Backup::Recover(args)) => backup::as_root(|| recover::run(&args)),
         Command::Status(args) => status::run(&args),
         Command::Explain(args) => explain::run(&args),
         Command::Doctor(args) => doctor::run(&args),
-        Command::Monitor(command) | Command::Alias(Alias::Monitor(command)) => match command {
+        Command::Monitor(command) => match command {
             Monitor::Top(args) => top::run(&args),
             Monitor::Watch(args) => watch::run(&args),
             Monitor::Metrics(args) => metrics::run(&args),
             Monitor::Notify(args) => handlers::exec_program(program::NOTIFY, &args.words),
         },
-        Command::Config(command) | Command::Alias(Alias::Config(command)) => match command {
-            Configuration::Export(_) => exit_status("export", export::run()),
-            Configuration::Apply(args) => exit_status("apply", apply::run(&args)),
-            Configuration::History(args) => exit_status("history", history::run(&args)),
+        Command::Config(command) => match command {
+            Configuration::Export(_) => exit_status("config export", export::run()),
+            Configuration::Apply(args) => exit_status("config apply", apply::run(&args)),
+            Configuration::History(args) => exit_status("config history", history::run(&args)),
             Configuration::Lint(args) => lint::run(&args),
             Configuration::Example(args) => example::run(&args),
         },
@@ -294,7 +261,6 @@ fn run(command: Command) -> i32 {
             0
         }
         Command::Upgrade(args) => upgrade::run(&args),
-        Command::Alias(Alias::UpgradeEngine(args)) => upgrade_engine::run(&args),
         Command::Client(args) => client::run(&args),
         Command::Generate(args) => generate::run(&args, describe()),
     }

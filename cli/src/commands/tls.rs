@@ -37,7 +37,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Renew(args) => issue::renew(args),
         Command::Show(args) => show(args),
     };
-    outcome::exit_status("tls", result)
+    outcome::exit_status("cluster tls", result)
 }
 
 /// Show this node's certificates, their expiry dates and any problems

@@ -86,13 +86,13 @@ pub fn run(args: &Args) -> i32 {
 /// The resources of these names; all without names. At first each has to run.
 fn look(names: &[String], is_first: bool) -> Result<Vec<ResourceStatus>, Failure> {
     let mut all = all_status(STATUS_TIMEOUT)
-        .map_err(|why| Failure::new(EXIT_FAILED, format!("palisade watch: {why}.")))?;
+        .map_err(|why| Failure::new(EXIT_FAILED, format!("palisade monitor watch: {why}.")))?;
     if let Some(name) =
         names.iter().find(|name| is_first && all.iter().all(|resource| resource.name != **name))
     {
         let name = plain(name);
         let text = format!(
-            "palisade watch: '{name}' is not running on this node. If it is configured here, run: drbdadm up {name}"
+            "palisade monitor watch: '{name}' is not running on this node. If it is configured here, run: drbdadm up {name}"
         );
         return Err(Failure::new(EXIT_UNKNOWN, text));
     }

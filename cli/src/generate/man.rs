@@ -10,7 +10,7 @@ use palisade_drbd_tools::texts::TOOLS;
 use super::describe::{commands_section, escaped};
 use super::{conf_page, write};
 use crate::fence_agent;
-use crate::help::{self, ALIASES, EXAMPLES, PLUMBING, texts};
+use crate::help::{self, EXAMPLES, PLUMBING, texts};
 
 /// The footer of each page.
 pub const SOURCE: &str = concat!("palisade ", env!("CARGO_PKG_VERSION"));
@@ -24,7 +24,7 @@ pub fn write_all(directory: &Path, palisade: Command) -> io::Result<()> {
     }
     let unhide = |all, path: &&str| help::edit(all, path, |command| command.hide(false));
     let palisade = PLUMBING.iter().fold(palisade.bin_name("palisade"), unhide);
-    let text = head(&palisade)? + &commands_section(&palisade) + &aliases() + &examples() + texts::SEE_ALSO;
+    let text = head(&palisade)? + &commands_section(&palisade) + &examples() + texts::SEE_ALSO;
     write(&man8, "palisade.8", text.as_bytes())?;
     let mut palisade = palisade.disable_help_subcommand(true);
     palisade.build();
@@ -41,15 +41,7 @@ pub fn write_all(directory: &Path, palisade: Command) -> io::Result<()> {
 fn subcommand_pages(parent: &Command, man8: &Path) -> io::Result<()> {
     // The DRBD tools have their own pages, which are installed as `palisade-drbdadm` and so on.
     let is_tool = |command: &Command| TOOLS.iter().any(|(name, _)| *name == command.get_name());
-    for command in parent.get_subcommands().filter(|command| !is_tool(command)) {
-        let path = command.get_bin_name().and_then(|name| name.strip_prefix("palisade "));
-        // The page of `upgrade-engine` would overwrite that of `upgrade engine`.
-        let alias = ALIASES
-            .iter()
-            .find(|(alias, current)| Some(*alias) == path && *alias != current.replace(' ', "-"));
-        if command.is_hide_set() && alias.is_none() {
-            continue;
-        }
+    for command in parent.get_subcommands().filter(|command| !is_tool(command) && !command.is_hide_set()) {
         let mut text = head(command)?;
         if command.has_subcommands() {
             let mut list = Vec::new();
@@ -58,9 +50,6 @@ fn subcommand_pages(parent: &Command, man8: &Path) -> io::Result<()> {
         }
         if let Some(notes) = command.get_after_help() {
             text += &format!(".SH NOTES\n{}\n", escaped(&notes.to_string()));
-        }
-        if let Some((_, current)) = alias {
-            text += &format!(".SH HISTORY\n\\fBpalisade {}\\fR replaces this command.\n", escaped(current));
         }
         text += &format!(".SH SEE ALSO\n\\fB{}\\fR(8)\n", escaped(page_name(parent)));
         write(man8, &format!("{}.8", page_name(command)), text.as_bytes())?;
@@ -90,14 +79,6 @@ fn head(command: &Command) -> io::Result<String> {
     page.render_description_section(&mut text)?;
     page.render_options_section(&mut text)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-fn aliases() -> String {
-    let entry = |(alias, current)| format!(".TP 20\n{}\n\\fB{}\\fR\n", escaped(alias), escaped(current));
-    let entries: String = ALIASES.iter().copied().map(entry).collect();
-    format!(
-        ".SH EARLIER SPELLINGS\nThese keep working. Each is listed with the command that replaces it.\n{entries}"
-    )
 }
 
 fn examples() -> String {

@@ -60,15 +60,12 @@ fn tools() -> Vec<Command> {
 fn with_handlers(palisade: Command) -> Command {
     let programs = [
         ("monitor notify", "notify", notify_args::Args::command()),
-        ("notify", "notify", notify_args::Args::command()),
         ("snapshots resync", "resync", snapshot_args::Args::command()),
-        ("snapshot", "snapshot", snapshot_args::Args::command()),
     ];
     programs.into_iter().fold(palisade, |all, (path, name, program)| {
         help::edit(all, path, |stub| {
             Command::new(name)
                 .about(stub.get_about().cloned().unwrap_or_default())
-                .hide(stub.is_hide_set())
                 .subcommand_required(true)
                 .subcommands(program.get_subcommands().cloned())
         })

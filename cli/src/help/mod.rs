@@ -17,33 +17,6 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// Low-level commands, which only palisade(8) lists.
 pub const PLUMBING: &[&str] = &["drbdsetup", "drbdmeta", "client"];
 
-/// Earlier spellings, each with the command that replaces it. They are hidden, but keep their manual pages.
-pub const ALIASES: &[(&str, &str)] = &[
-    ("apply", "config apply"),
-    ("backup forget", "backup delete"),
-    ("backup setup", "backup set"),
-    ("cluster add", "node add"),
-    ("cluster remove", "node remove"),
-    ("example", "config example"),
-    ("export", "config export"),
-    ("fence", "cluster fence"),
-    ("history", "config history"),
-    ("lint", "config lint"),
-    ("metrics", "monitor metrics"),
-    ("notify", "monitor notify"),
-    ("report", "cluster report"),
-    ("scrub", "volume scrub"),
-    ("snapshot", "snapshots resync"),
-    ("split-brain", "volume split-brain"),
-    ("tls", "cluster tls"),
-    ("top", "monitor top"),
-    ("upgrade-engine", "upgrade engine"),
-    ("view", "snapshots view"),
-    ("volume snapshot", "snapshots create"),
-    ("volume snapshots", "snapshots"),
-    ("watch", "monitor watch"),
-];
-
 /// What each example does, and its command.
 pub const EXAMPLES: &[(&str, &str)] = &[
     ("Set up Corosync, Pacemaker and fencing on three servers", "palisade cluster create alice bob charlie"),
@@ -71,10 +44,9 @@ pub fn edit(mut root: Command, path: &str, change: impl FnOnce(Command) -> Comma
     root
 }
 
-/// Hides aliases and plumbing, and replaces the flat list of commands in the help of `palisade`.
+/// Hides the plumbing, and replaces the flat list of commands in the help of `palisade`.
 pub fn arrange(palisade: Command) -> Command {
-    let hidden = ALIASES.iter().map(|(alias, _)| alias).chain(PLUMBING);
-    let palisade = hidden.fold(palisade, |all, path| edit(all, path, |command| command.hide(true)));
+    let palisade = PLUMBING.iter().fold(palisade, |all, path| edit(all, path, |command| command.hide(true)));
     let mut text = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (title, names) in GROUPS {
         let _ = writeln!(text, "\n{title}:");
@@ -104,18 +76,6 @@ mod tests {
         grouped.sort_unstable();
         assert_eq!(grouped, commands);
         assert!(commands.len() <= 15);
-    }
-
-    #[test]
-    fn each_alias_has_a_visible_replacement() {
-        let palisade = crate::commands::describe();
-        for (_, path) in ALIASES {
-            let mut command = &palisade;
-            for word in path.split(' ') {
-                command = command.find_subcommand(word).unwrap();
-                assert!(!command.is_hide_set(), "{path}");
-            }
-        }
     }
 
     /// The first word of `line`, which follows `palisade`, that is not a current command or option.

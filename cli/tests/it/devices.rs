@@ -215,7 +215,7 @@ fn a_renamed_resource_goes_down_and_up_by_its_new_name() {
 fn a_view_is_mounted_with_the_old_files_and_its_checkpoint_survives_a_restart() {
     let site = Fixture::new(4);
     let second = site.add_volume();
-    let view = |line: &str| format!("{PALISADE} view {}", line.replace("RES", &site.resource));
+    let view = |line: &str| format!("{PALISADE} snapshots view {}", line.replace("RES", &site.resource));
     let json = |line: &str| serde_json::from_str::<serde_json::Value>(&site.ok(&view(line))).unwrap();
     let error = |line: &str| {
         let output = site.run(&view(line));

@@ -1,4 +1,4 @@
-//! `palisade example` as a program: what it says about names that it does not know, and exit statuses.
+//! `palisade config example` as a program: what it says about names that it does not know, and exit statuses.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -25,7 +25,7 @@ fn example(args: &[&str]) -> Output {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("drbd.conf"), CONF).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_palisade"));
-    command.arg("example").args(args).current_dir(folder.path());
+    command.args(["config", "example"]).args(args).current_dir(folder.path());
     if args.contains(&"--resource") {
         command.args(["--config-file", "drbd.conf"]);
     }
@@ -64,7 +64,7 @@ fn what_the_configuration_lacks_is_said() {
     assert!(out.contains("fstype=gfs2"), "{out}");
     assert_eq!(
         err,
-        "palisade example: resource 'r0' in drbd.conf is missing: net { allow-two-primaries yes; }\n"
+        "palisade config example: resource 'r0' in drbd.conf is missing: net { allow-two-primaries yes; }\n"
     );
     let (code, _, err) = texts(&["lvm", "--resource", "archive", "--ip", "192.0.2.9"]);
     assert_eq!((code, err.lines().count()), (Some(1), 4), "{err}");
@@ -106,14 +106,14 @@ fn what_makes_no_sense_is_refused_with_a_way_out() {
     for (args, expected) in cases {
         let (code, out, err) = texts(args);
         assert_eq!((code, out.as_str()), (Some(20), ""), "{args:?}");
-        assert!(err.starts_with("palisade example: ") && err.contains(expected), "{args:?}: {err}");
+        assert!(err.starts_with("palisade config example: ") && err.contains(expected), "{args:?}: {err}");
     }
 }
 
 #[test]
 fn a_missing_configuration_is_named() {
     let output = Command::new(env!("CARGO_BIN_EXE_palisade"))
-        .args(["example", "nfs", "--resource", "r0", "--config-file", "/no/such/drbd.conf"])
+        .args(["config", "example", "nfs", "--resource", "r0", "--config-file", "/no/such/drbd.conf"])
         .output()
         .unwrap();
     let err = String::from_utf8(output.stderr).unwrap();

@@ -1,4 +1,4 @@
-//! `palisade fence test`: what it finds in a configuration, and how it asks the handler.
+//! `palisade cluster fence test`: what it finds in a configuration, and how it asks the handler.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -23,7 +23,7 @@ fn test(dir: &Path, policy: &str, handlers: &str, args: &[&str]) -> (i32, String
         "echo \"  asked: $* for $DRBD_RESOURCE $DRBD_MY_NODE_ID $DRBD_PEER_NODE_ID $DRBD_NODE_ID_2\"\n[ \"$DRBD_PEER_NODE_ID\" = 1 ]",
     );
     let output = Command::new(env!("CARGO_BIN_EXE_palisade"))
-        .args(["fence", "test", "-c"])
+        .args(["cluster", "fence", "test", "-c"])
         .arg(&file)
         .args(args)
         .env("__DRBD_NODE__", "alice")

@@ -279,13 +279,14 @@ fn a_wrong_subcommand_is_named_and_the_manual_has_the_right_ones() {
         std::process::Command::new(env!("CARGO_BIN_EXE_palisade")).args(words).output().unwrap()
     };
     for (tool, wrong, right) in [
-        ("split-brain", "r0", "show, resolve, merge"),
+        ("volume split-brain", "r0", "show, resolve, merge"),
         ("volume", "creat", "mean 'create'"),
         ("volume", "remove", "mean 'delete'"),
         ("cluster", "status", "mean 'palisade status'"),
-        ("tls", "x", "renew"),
+        ("cluster tls", "x", "renew"),
+        ("volume", "snapshot", "The commands are"),
     ] {
-        let ran = palisade(&[tool, wrong]);
+        let ran = palisade(&Vec::from_iter(tool.split(' ').chain([wrong])));
         let said = String::from_utf8_lossy(&ran.stderr);
         assert!(
             said.contains(&format!("{tool}: unknown command '{wrong}'")) && said.contains(right),
@@ -340,17 +341,16 @@ fn every_subcommand_has_a_packaged_manual_page() {
             }
         }
     }
-    assert!(page("notify-test").contains("--to") && page("snapshot-revert").contains("--force"));
     assert!(
-        page("upgrade-engine").contains("palisade upgrade engine")
-            && !page("upgrade-engine").contains("HISTORY")
+        page("monitor-notify-test").contains("--to") && page("snapshots-resync-revert").contains("--force")
     );
+    assert!(page("upgrade-engine").contains("palisade upgrade engine"));
 }
 
 #[test]
 fn every_released_command_keeps_its_options_and_its_manual_page() {
     let generated = generated();
-    for line in include_str!("../golden/commands-0.2.txt").lines() {
+    for line in include_str!("../golden/commands.txt").lines() {
         let (released, path): (Vec<&str>, Vec<&str>) =
             line.split(' ').partition(|word| word.starts_with("--"));
         let page = generated.path().join(format!("man/man8/palisade-{}.8", path.join("-")));

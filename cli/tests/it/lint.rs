@@ -1,4 +1,4 @@
-//! `palisade lint` as a program: what is underlined, exit statuses, JSON, permissions of files.
+//! `palisade config lint` as a program: what is underlined, exit statuses, JSON, permissions of files.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ fn lint(text: &str, args: &[&str]) -> Output {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("r.conf"), text).unwrap();
     Command::new(env!("CARGO_BIN_EXE_palisade"))
-        .args(["lint", "--elsewhere", "--allow", "no-guarantee", "r.conf"])
+        .args(["config", "lint", "--elsewhere", "--allow", "no-guarantee", "r.conf"])
         .args(args)
         .current_dir(folder.path())
         .env("NO_COLOR", "1")
@@ -97,8 +97,10 @@ fn json_names_the_place() {
 
 #[test]
 fn every_rule_is_listed() {
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_palisade")).args(["lint", "--list-rules"]).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_palisade"))
+        .args(["config", "lint", "--list-rules"])
+        .output()
+        .unwrap();
     let listed = text(&output);
     for rule in palisade_conf::lint::RULES {
         assert!(listed.contains(&format!("{} (", rule.name)) && listed.contains(rule.why), "{}", rule.name);
@@ -116,7 +118,8 @@ fn permissions_and_programs_of_this_host_are_looked_at() {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     }
     let run = |path: &std::path::Path| {
-        let output = Command::new(env!("CARGO_BIN_EXE_palisade")).arg("lint").arg(path).output().unwrap();
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_palisade")).args(["config", "lint"]).arg(path).output().unwrap();
         text(&output)
     };
     assert!(run(&open).contains("[secret-readable]"), "{}", run(&open));

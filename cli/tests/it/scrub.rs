@@ -1,4 +1,4 @@
-//! `palisade scrub` against two real engines with an ext4 file system.
+//! `palisade volume scrub` against two real engines with an ext4 file system.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -35,15 +35,16 @@ fn an_undecided_difference_is_reported_with_its_file_and_settled_by_hand() {
     until("both replicas", || cluster.nodes[0].scrub_status().obstacle.is_none().then_some(()));
     let [primary, secondary] = &cluster.nodes[..] else { unreachable!() };
 
-    check(primary, "scrub show", true, &["r0/0: never verified\n", "every 7 days, next due"]);
-    check(primary, "scrub start r0 --wait", true, &[" s ago, equal\n"]);
-    check(primary, "scrub resolve r0 --keep n1 --yes", false, &["no difference is undecided"]);
+    check(primary, "volume scrub show", true, &["r0/0: never verified\n", "every 7 days, next due"]);
+    check(primary, "volume scrub start r0 --wait", true, &[" s ago, equal\n"]);
+    check(primary, "volume scrub resolve r0 --keep n1 --yes", false, &["no difference is undecided"]);
     primary.nbd().write(in_file << 20, &[0xa7; 512]).unwrap();
     primary.flip((in_file << 20) + 4096);
     let undecided =
         ["1 MiB undecided", "files:     /ledger.db\n", "palisade volume scrub resolve r0/0 --keep NODE"];
-    check(secondary, "scrub start r0/0 --wait", false, &undecided);
-    let json: serde_json::Value = serde_json::from_str(&palisade(primary, "scrub show r0 --json").1).unwrap();
+    check(secondary, "volume scrub start r0/0 --wait", false, &undecided);
+    let json: serde_json::Value =
+        serde_json::from_str(&palisade(primary, "volume scrub show r0 --json").1).unwrap();
     assert_eq!(
         (&json[0]["files"][0], &json[0]["chunks"][0]),
         (&"/ledger.db".into(), &(in_file << 20).into())
@@ -55,21 +56,26 @@ fn an_undecided_difference_is_reported_with_its_file_and_settled_by_hand() {
         &["cannot tell which copy is right", "palisade volume scrub show r0/0"],
     );
     let metric = "palisade_device_scrub_undecided_bytes{minor=\"900\",name=\"r0\",volume=\"0\"} 1048576";
-    check(primary, "metrics --once", true, &[metric]);
+    check(primary, "monitor metrics --once", true, &[metric]);
 
-    check(primary, "scrub resolve r0 --keep n7 --yes", false, &["'n7' is not a node of r0"]);
-    check(primary, "scrub resolve r0 --keep n1", false, &["nothing was changed"]);
+    check(primary, "volume scrub resolve r0 --keep n7 --yes", false, &["'n7' is not a node of r0"]);
+    check(primary, "volume scrub resolve r0 --keep n1", false, &["nothing was changed"]);
     assert!(primary.stored(content.len()) != content);
-    check(primary, "scrub resolve r0 --keep n1 --yes", true, &["repaired on"]);
+    check(primary, "volume scrub resolve r0 --keep n1 --yes", true, &["repaired on"]);
     assert!(primary.stored(content.len()) == content);
     assert!(palisade(primary, "explain r0").1.contains("had wrong or unreadable data"));
 
-    check(primary, "scrub schedule r0 30d", true, &["every 30 days"]);
-    check(primary, "scrub schedule r0 off", true, &[]);
-    check(primary, "scrub show r0", true, &["schedule:  off\n"]);
-    check(primary, "scrub stop r0", true, &["no scrub is running"]);
-    check(primary, "scrub start r0/3", false, &["no such volume"]);
+    check(primary, "volume scrub schedule r0 30d", true, &["every 30 days"]);
+    check(primary, "volume scrub schedule r0 off", true, &[]);
+    check(primary, "volume scrub show r0", true, &["schedule:  off\n"]);
+    check(primary, "volume scrub stop r0", true, &["no scrub is running"]);
+    check(primary, "volume scrub start r0/3", false, &["no such volume"]);
     cluster.nodes[1].down();
     until("the loss", || cluster.nodes[0].scrub_status().obstacle);
-    check(&cluster.nodes[0], "scrub start r0", false, &["cannot scrub: the replica on n1 is disconnected"]);
+    check(
+        &cluster.nodes[0],
+        "volume scrub start r0",
+        false,
+        &["cannot scrub: the replica on n1 is disconnected"],
+    );
 }

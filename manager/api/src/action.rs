@@ -77,17 +77,17 @@ actions! {
     /// `palisade volume rebuild`
     RebuildVolume: "volume rebuild" (name: Name) { only: Vec<Name> }
     /// `palisade snapshots create`
-    CreateSnapshot: "volume snapshot" (name: Name, label: Option<Name>) {}
+    CreateSnapshot: "snapshots create" (name: Name, label: Option<Name>) {}
     /// `palisade snapshots restore`, in place
-    RestoreSnapshot: "volume snapshots restore --yes" (name: Name, label: Name) { from: Option<Name> }
+    RestoreSnapshot: "snapshots restore --yes" (name: Name, label: Name) { from: Option<Name> }
     /// `palisade snapshots delete`
-    DeleteSnapshot: "volume snapshots delete --yes" (name: Name, label: Name) { unseen: bool }
+    DeleteSnapshot: "snapshots delete --yes" (name: Name, label: Name) { unseen: bool }
     /// `palisade snapshots schedule`
-    ScheduleSnapshots: "volume snapshots schedule" (name: Name) {
+    ScheduleSnapshots: "snapshots schedule" (name: Name) {
         every: Option<Text>, keep: Option<Count>, keep_daily: Option<Count>, keep_weekly: Option<Count>, keep_monthly: Option<Count>, off: bool
     }
     /// `palisade backup set`. It can name a repository only as a `target`.
-    SetUpBackups: "backup setup" (name: Name) {
+    SetUpBackups: "backup set" (name: Name) {
         target: Option<Name>, every: Option<Text>, keep: Option<Count>, keep_daily: Option<Count>, keep_weekly: Option<Count>,
         keep_monthly: Option<Count>
     }

@@ -53,7 +53,8 @@ pub fn list(wanted: Option<&str>) -> Result<Listing> {
             }
             reply => reply,
         };
-        if let Payload::Views(ViewList { views, checkpoints }) = payload("view", &resource, reply)? {
+        if let Payload::Views(ViewList { views, checkpoints }) = payload("snapshots view", &resource, reply)?
+        {
             listing.views.extend(entries(&resource, views));
             listing.checkpoints.extend(entries(&resource, checkpoints));
         }

@@ -115,7 +115,7 @@ impl fmt::Display for Part {
             Self::Node(node, role) => write!(f, "{role} {node}"),
             Self::Service => f.write_str("service"),
             Self::Snapshots => f.write_str("snapshot schedule"),
-            Self::Backup => f.write_str("backup setup"),
+            Self::Backup => f.write_str("backup settings"),
             Self::BackupSchedule => f.write_str("backup schedule"),
         }
     }

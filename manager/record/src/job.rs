@@ -1,6 +1,6 @@
 //! Commands that outlive their terminal, their process and their node.
 //!
-//! A job is stored as its command line, which every later release accepts. It is resumed by running that again. Two rules
+//! A job is stored as its command line, which later releases accept or translate. It is resumed by running that again. Two rules
 //! keep this from undoing later work: only the latest attempt can claim a volume, and none can begin once another command has
 //! claimed it.
 

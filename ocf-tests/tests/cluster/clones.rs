@@ -39,7 +39,7 @@ fn a_clone_is_complete_and_independent() {
     let lab = pools(4);
     // create-md refuses a disk that has this signature.
     succeeds(&lab, "alice", &format!("{CREATE} && mkswap /dev/drbd100 && {}", write("web", "urandom", 3)));
-    volume(&lab, "snapshot web one");
+    succeeds(&lab, "alice", "palisade snapshots create web one");
     shared(&lab);
     copied(&lab);
 
@@ -76,7 +76,7 @@ fn copied(lab: &Lab) {
     interrupt_copy(lab, &format!("palisade volume {far}"), "copying");
     fails(lab, "dave", "palisade drbdadm primary far", &["until it is fully cloned"]);
     for node in &NODES[..2] {
-        shows(lab, node, "palisade view list", "No views");
+        shows(lab, node, "palisade snapshots view list", "No views");
         succeeds(lab, node, PLAIN);
     }
     succeeds(lab, "alice", &write("web", "urandom", 11));
@@ -97,7 +97,7 @@ fn a_new_replica_gets_the_snapshots() {
         succeeds(
             &lab,
             "alice",
-            &format!("{} && palisade volume snapshot web {label}", write("web", "urandom", mib)),
+            &format!("{} && palisade snapshots create web {label}", write("web", "urandom", mib)),
         );
         // What only a snapshot has must stay neither in the next one nor in the volume.
         succeeds(&lab, "alice", &write("web", "zero", mib));
@@ -127,7 +127,7 @@ fn a_new_replica_gets_the_snapshots() {
         "charlie",
         "cd /var/lib/volumes && grep precious web.three && test $(du -k web.two | cut -f1) -lt 2048",
     );
-    volume(&lab, "snapshots restore web one --yes");
+    succeeds(&lab, "alice", "palisade snapshots restore web one --yes");
     assert_eq!(digest(&lab, "alice", "web"), wanted[1].1);
 
     succeeds(&lab, "bob", PLAIN);
@@ -141,8 +141,8 @@ fn a_replica_that_leaves_takes_its_snapshots_along() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);
     volume(&lab, "create web --size 8M --on alice,bob,charlie");
-    volume(&lab, "snapshot web shared");
-    volume(&lab, "snapshot web rare");
+    succeeds(&lab, "alice", "palisade snapshots create web shared");
+    succeeds(&lab, "alice", "palisade snapshots create web rare");
     succeeds(&lab, "alice", "rm /var/lib/volumes/web.rare");
     let removed = succeeds(&lab, "alice", "palisade volume remove-replica web bob 2>&1");
     assert_eq!(files(&lab, "bob"), "web.rare");
@@ -168,7 +168,7 @@ fn copies_resume_after_a_power_cut() {
         succeeds(
             &lab,
             "alice",
-            &format!("head -c 2M /dev/urandom >/srv/web/file && palisade volume snapshot web {label}"),
+            &format!("head -c 2M /dev/urandom >/srv/web/file && palisade snapshots create web {label}"),
         );
     }
     succeeds(&lab, "alice", "echo cached >/srv/web/note && palisade volume clone web near");

@@ -92,18 +92,17 @@ fn a_cluster_is_created_changed_and_destroyed() {
     assert!(succeeds(&lab, "bob", "pcs cluster config; pcs stonith config").contains("provides=unfencing"));
     fails(&lab, "alice", &format!("{CREATE} --token 1000"), &["exists with another --token"]);
     fails(&lab, "alice", "palisade cluster create alice bob dave", &["with the nodes alice, bob, charlie"]);
-    fails(&lab, "alice", "palisade cluster remove charlie", &["two nodes would remain"]);
+    fails(&lab, "alice", "palisade node remove charlie", &["two nodes would remain"]);
 
-    let add = "palisade cluster add dave";
-    fails(&lab, "alice", &format!("{add} --network 10.43.70.0/24"), &["2 Corosync links"]);
-    fails(&lab, "alice", "palisade node add dave --cluster-network 10.43.70.0/24", &["2 Corosync links"]);
-    plans(&lab, "alice", "palisade node add dave", "dave: would join the cluster");
+    let add = "palisade node add dave";
+    fails(&lab, "alice", &format!("{add} --cluster-network 10.43.70.0/24"), &["2 Corosync links"]);
+    plans(&lab, "alice", add, "dave: would join the cluster");
     interrupt(&lab, "alice", add, "writing corosync.conf");
     succeeds(&lab, "alice", add);
     online(&lab, "dave", "alice bob charlie dave");
     lab.power_cut("bob").unwrap();
     shows(&lab, "alice", "crm_mon -1", "OFFLINE: [ bob ]");
-    succeeds(&lab, "alice", "palisade cluster remove bob");
+    succeeds(&lab, "alice", "palisade node remove bob");
     succeeds(
         &lab,
         "dave",

@@ -43,7 +43,6 @@ fn dry_runs_change_nothing_and_names_are_shown_and_completed() {
     assert_eq!(shown("backup show web --json"), "null\n");
     fails(&lab, "alice", "palisade volume show wbe", &["'wbe' not found"]);
     fails(&lab, "alice", "palisade node replace bbo charlie", &["bbo is not a node"]);
-    fails(&lab, "alice", "palisade snapshot create web two", &["'palisade snapshots create'"]);
 }
 
 fn dry_runs(lab: &Lab) {

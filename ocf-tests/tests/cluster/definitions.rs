@@ -1,4 +1,4 @@
-//! `palisade export`, `palisade apply` and `palisade backup recover`.
+//! `palisade config export`, `palisade config apply` and `palisade backup recover`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -19,7 +19,7 @@ snapshots = { every = "1d", keep = 2 }
 backup = { repository = "/srv/backups", password-file = "/root/password", nodes = ["alice"] }
 "#;
 
-const APPLY: &str = "palisade apply /root/file";
+const APPLY: &str = "palisade config apply /root/file";
 const ACCESS: &str = "--repository /srv/backups --password-file /root/password";
 
 fn add_repository(lab: &Lab, node: &str) {
@@ -29,7 +29,10 @@ fn add_repository(lab: &Lab, node: &str) {
 
 #[track_caller]
 fn assert_settled(lab: &Lab, node: &str) {
-    assert_eq!(succeeds(lab, node, &format!("{APPLY} && palisade export | palisade apply --prune -")), "");
+    assert_eq!(
+        succeeds(lab, node, &format!("{APPLY} && palisade config export | palisade config apply --prune -")),
+        ""
+    );
 }
 
 #[test]
@@ -50,11 +53,11 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
         write(&WEB.replace(from, to));
         fails(&lab, "dave", APPLY, &[why]);
     }
-    fails(&lab, "dave", "yes | palisade apply -", &["larger than"]);
+    fails(&lab, "dave", "yes | palisade config apply -", &["larger than"]);
     write(&WEB.replace('\n', "\r\n"));
-    let diff = succeeds(&lab, "dave", "iconv -t UTF-16 /root/file | palisade apply --dry-run -");
+    let diff = succeeds(&lab, "dave", "iconv -t UTF-16 /root/file | palisade config apply --dry-run -");
     assert!(diff.starts_with("+ web: volume of 16M on alice, bob") && diff.lines().count() == 4, "{diff}");
-    assert_eq!(succeeds(&lab, "alice", "palisade export"), "version = 1\n");
+    assert_eq!(succeeds(&lab, "alice", "palisade config export"), "version = 1\n");
     interrupt(&lab, "dave", APPLY, "connecting the nodes");
     succeeds(&lab, "dave", APPLY);
     assert_eq!(succeeds(&lab, "dave", APPLY), "");
@@ -64,7 +67,7 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     interrupt(&lab, "dave", APPLY, "creating a new replica");
     succeeds(&lab, "dave", APPLY);
     assert_settled(&lab, "dave");
-    let exported = succeeds(&lab, "bob", "palisade export");
+    let exported = succeeds(&lab, "bob", "palisade config export");
     assert!(
         ["\"20M\"", "200M", "async-replicas.dave", "/root/password"]
             .iter()
@@ -106,13 +109,13 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     assert_eq!(succeeds(&lab, "dave", &format!("{APPLY} --prune")), "");
     let recover = format!("palisade backup recover web {ACCESS}");
     fails(&lab, "alice", &recover, &["already exists"]);
-    succeeds(&lab, "alice", "echo version = 1 | palisade apply - --prune --confirm web,mine,odd");
+    succeeds(&lab, "alice", "echo version = 1 | palisade config apply - --prune --confirm web,mine,odd");
     succeeds(&lab, "bob", "cd /var/lib/volumes && test -e mine -a -e odd -a ! -e web");
 
     // A pair stays without quorum when it moves, and every member sees it.
     let pair = |nodes| {
         format!(
-            "echo \"version = 1\nvolumes.pair = {{ size = '8M', nodes = {nodes} }}\" | palisade apply - --prune --confirm pair"
+            "echo \"version = 1\nvolumes.pair = {{ size = '8M', nodes = {nodes} }}\" | palisade config apply - --prune --confirm pair"
         )
     };
     succeeds(&lab, "bob", &format!("{} && palisade snapshots create pair old", pair("['bob', 'charlie']")));
@@ -121,7 +124,7 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     let jobs = succeeds(&lab, "bob", "palisade job list --all");
     assert_eq!(jobs.matches("config apply -").count(), 1, "a removal is never resumed: {jobs}");
     succeeds(&lab, "dave", "grep 'quorum off' /etc/drbd.d/pair.res");
-    assert!(succeeds(&lab, "alice", "palisade export").contains("[volumes.pair]"));
+    assert!(succeeds(&lab, "alice", "palisade config export").contains("[volumes.pair]"));
 
     // The manager finishes a killed command from the text that it has read, which is too long for a pipe. A volume that needed
     // no step keeps a later change.
@@ -193,7 +196,7 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     assert_eq!(succeeds(&lab, "bob", &format!("ls {records}")), "");
     assert_eq!(succeeds(&lab, "bob", checksum), data);
     succeeds(&lab, "dave", "systemctl start palisade-manager");
-    assert!(succeeds(&lab, "bob", "palisade export").contains("[volumes.web.snapshots]"));
+    assert!(succeeds(&lab, "bob", "palisade config export").contains("[volumes.web.snapshots]"));
 }
 
 #[test]
@@ -229,7 +232,7 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     fails(&lab, "xena", &format!("{recover} --on xena,yuri"), &["10.43.70.100 is not in any"]);
     let recover = format!("{recover} --on xena,yuri --ip 10.43.80.100");
     assert!(succeeds(&lab, "xena", &format!("{recover} --dry-run")).contains("[services.web]"));
-    assert_eq!(succeeds(&lab, "xena", "palisade export"), "version = 1\n");
+    assert_eq!(succeeds(&lab, "xena", "palisade config export"), "version = 1\n");
     for step in ["xena: restoring", "preparing the file system"] {
         interrupt(&lab, "xena", &recover, step);
         succeeds(&lab, "yuri", "grep 'tls yes' /etc/drbd.d/web.res");
@@ -239,12 +242,12 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     succeeds(&lab, "xena", allow);
     succeeds(&lab, "xena", "palisade service move web && palisade backup create web");
     shows(&lab, "zoe", "PGPASSWORD=pw psql -h 10.43.80.100 -U postgres -Atc 'select n from t'", "4711");
-    let exported = succeeds(&lab, "zoe", "palisade export");
+    let exported = succeeds(&lab, "zoe", "palisade config export");
     assert!(["c-max-rate", "/srv/backups", "zoe"].iter().all(|text| exported.contains(text)), "{exported}");
 
-    let prune = "echo version = 1 | palisade apply - --prune --confirm web";
+    let prune = "echo version = 1 | palisade config apply - --prune --confirm web";
     succeeds(&lab, "zoe", "pcs constraint location add mine service_web xena 1");
     assert_eq!(succeeds(&lab, "zoe", prune), "");
     succeeds(&lab, "zoe", &format!("pcs constraint delete mine && {prune}"));
-    assert_eq!(succeeds(&lab, "xena", "palisade export"), "version = 1\n");
+    assert_eq!(succeeds(&lab, "xena", "palisade config export"), "version = 1\n");
 }

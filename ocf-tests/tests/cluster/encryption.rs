@@ -1,4 +1,4 @@
-//! `palisade tls`: from fresh servers to a volume whose data nobody on the line can read.
+//! `palisade cluster tls`: from fresh servers to a volume whose data nobody on the line can read.
 
 #![allow(clippy::unwrap_used)]
 
@@ -42,12 +42,12 @@ fn a_volume_is_encrypted_from_fresh_servers_on() {
     // Without certificates it is told before anything is changed.
     let set = "echo 'common { net { tls yes; } }' >/etc/drbd.d/tls.res";
     done(&lab, "alice", set);
-    let told = shell(&lab, "alice", "palisade lint").out;
+    let told = shell(&lab, "alice", "palisade config lint").out;
     assert!(told.contains("tls-certificate") && told.contains("palisade cluster tls init"), "{told}");
 
     // Charlie has a certificate where the instructions for the kernel's DRBD put it.
     done(&lab, "charlie", "mkdir -p /etc/tlshd.d && echo mine >/etc/tlshd.d/tls.crt");
-    let refused = shell(&lab, "alice", "palisade tls init --ssh");
+    let refused = shell(&lab, "alice", "palisade cluster tls init --ssh");
     assert!(
         !refused.success && refused.err.contains("charlie: another certificate already exists"),
         "{}",
@@ -65,7 +65,7 @@ fn a_volume_is_encrypted_from_fresh_servers_on() {
         );
         assert_eq!(open, "", "{node}: others read a private key");
     }
-    assert!(!shell(&lab, "alice", "palisade tls init --ssh").success, "there is an authority");
+    assert!(!shell(&lab, "alice", "palisade cluster tls init --ssh").success, "there is an authority");
     let shown = done(&lab, "bob", "palisade cluster tls show");
     assert!(shown.contains("certificate for bob is valid until"), "{shown}");
 
@@ -89,7 +89,7 @@ fn a_volume_is_encrypted_from_fresh_servers_on() {
 
     // New certificates do not end what runs.
     let before = done(&lab, "bob", "cat /etc/tlshd.d/tls.crt");
-    done(&lab, "alice", "palisade tls renew --ssh --days 400");
+    done(&lab, "alice", "palisade cluster tls renew --ssh --days 400");
     assert_ne!(done(&lab, "bob", "cat /etc/tlshd.d/tls.crt"), before);
     assert_eq!(done(&lab, "alice", encrypted).trim(), "2");
     done(&lab, "bob", "palisade drbdadm disconnect web:alice && palisade drbdadm connect web:alice");

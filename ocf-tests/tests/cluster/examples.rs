@@ -217,7 +217,7 @@ fn survives_a_power_cut(service: &Service) {
     if service.example != "auto-promote" {
         hosts.iter().for_each(|node| drop(run(node, "palisade drbdadm down r0")));
     }
-    let print = format!("palisade example {} --resource r0 --ip 10.43.70.100/24", service.example);
+    let print = format!("palisade config example {} --resource r0 --ip 10.43.70.100/24", service.example);
     run("alice", &format!("{print} > /tmp/example.crm; crm configure load update /tmp/example.crm"));
 
     wait_for(&lab, "charlie", service.write);

@@ -106,10 +106,10 @@ fn every_way_to_the_snapshots_is_the_same_program() {
     let usr = staged().unwrap().join("usr");
     let palisade = usr.join("sbin/palisade").display().to_string();
     let notify = usr.join("lib/palisade/palisade-notify").display().to_string();
-    let help = must(&[&palisade, "snapshot", "--help"]).unwrap();
-    assert!(help.contains("Usage: palisade snapshot"), "{help}");
+    let help = must(&[&palisade, "snapshots", "resync", "--help"]).unwrap();
+    assert!(help.contains("Usage: palisade snapshots resync"), "{help}");
     assert_eq!(must(&[&notify, "snapshot", "--help"]).unwrap(), help);
-    assert_eq!(must(&[&palisade, "notify", "snapshot", "--help"]).unwrap(), help);
+    assert_eq!(must(&[&palisade, "monitor", "notify", "snapshot", "--help"]).unwrap(), help);
 }
 
 #[test]

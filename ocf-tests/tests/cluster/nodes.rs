@@ -181,7 +181,7 @@ fn a_service_returns_after_two_of_its_three_servers_are_lost() {
         "service set db --allow 10.43.70.0/24",
         "service convert db",
         "service drill db",
-        "cluster remove charlie",
+        "node remove charlie",
         "node replace charlie alice",
         "upgrade",
     ] {
@@ -468,10 +468,10 @@ fn pacemaker_does_not_notice_an_upgrade_or_a_crash_of_an_engine() {
     let load = Load::start(&lab, "alice", "echo $n | dd of=/srv/db/count conv=fsync status=none");
     let pid = || succeeds(&lab, "alice", "head -1 /srv/db/postgresql/postmaster.pid");
     let before = pid();
-    fails(&lab, "alice", "palisade upgrade-engine db --program /bin/true", &["is not an engine"]);
+    fails(&lab, "alice", "palisade upgrade engine db --program /bin/true", &["is not an engine"]);
     for node in ["alice", "alice", "bob", "charlie"].repeat(8) {
         shows(&lab, "alice", "palisade drbdadm status db | grep -cE 'disk:(UpToDate|Diskless)'", "3");
-        shows(&lab, node, "palisade upgrade-engine db", "upgraded from");
+        shows(&lab, node, "palisade upgrade engine db", "upgraded from");
     }
     for node in ["alice", "bob", "alice"] {
         shows(&lab, "alice", "palisade drbdadm status db | grep -cE 'disk:(UpToDate|Diskless)'", "3");

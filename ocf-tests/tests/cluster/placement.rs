@@ -55,7 +55,7 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
         &lab,
         "dave",
         &format!(
-            "{SHORT_TIMEOUTS} && palisade volume attach web && {FILL} && palisade volume snapshot web old && {FILL}"
+            "{SHORT_TIMEOUTS} && palisade volume attach web && {FILL} && palisade snapshots create web old && {FILL}"
         ),
     );
     assert!(succeeds(&lab, "bob", create).contains("nothing was changed"));
@@ -63,7 +63,7 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
         succeeds(
             &lab,
             "bob",
-            "palisade export | tee /root/all | palisade apply - --prune --dry-run && grep replicas /root/all"
+            "palisade config export | tee /root/all | palisade config apply - --prune --dry-run && grep replicas /root/all"
         ),
         "replicas = 2\n"
     );

@@ -160,7 +160,7 @@ fn the_corosync_of_proxmox_is_neither_used_nor_changed() {
     let owners =
         ["alice: /etc/corosync/corosync.conf belongs to Proxmox VE", "bob: /etc/corosync", "other software"];
     fails(&lab, "alice", "palisade cluster create alice bob charlie", &owners);
-    for command in ["add dave", "remove bob", "destroy pve --yes", "destroy pve --yes --local --force"] {
+    for command in ["destroy pve --yes", "destroy pve --yes --local --force"] {
         fails(&lab, "alice", &format!("palisade cluster {command}"), &["belongs to Proxmox VE"]);
     }
 

@@ -33,7 +33,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     shows(&lab, "alice", "palisade explain web", "has the guarantee");
     let on_main_site = |command: &str| MAIN_SITE.map(|node| succeeds(&lab, node, command));
     on_main_site("cp /etc/drbd.d/web.res /root");
-    succeeds(&lab, "alice", &format!("{add} && {SHORT_TIMEOUTS} && palisade lint"));
+    succeeds(&lab, "alice", &format!("{add} && {SHORT_TIMEOUTS} && palisade config lint"));
     assert!(succeeds(&lab, "alice", "palisade config history").contains("add-replica web dave --async"));
     let first = fill(&lab, "alice");
     let volume = &healthy(&lab, "bob")["volumes"][0];
@@ -101,7 +101,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     succeeds(&lab, "alice", "palisade volume set web c-plan-ahead=0 resync-rate=100K --force");
     succeeds(&lab, "dave", "palisade drbdadm disconnect web");
     let lost = fill(&lab, "alice");
-    shows(&lab, "alice", "palisade metrics --once | grep ^palisade_replica_lag_bytes", " 8388608");
+    shows(&lab, "alice", "palisade monitor metrics --once | grep ^palisade_replica_lag_bytes", " 8388608");
     succeeds(&lab, "dave", "palisade drbdadm connect web");
     shows(&lab, "dave", "find /var/lib/drbd/undo -size +100k", "drbd-minor-100");
     for node in MAIN_SITE.into_iter().chain(["dave"]) {
@@ -170,8 +170,13 @@ fn a_split_brain_is_resolved_while_the_last_holder_of_the_main_site_is_down() {
         shows(&lab, node, "palisade explain web", "palisade volume split-brain show web");
     }
     shows(&lab, "alice", "palisade drbdadm dstate web", "Outdated");
-    fails(&lab, "alice", "palisade split-brain resolve web --keep alice --yes", &["its disk is Outdated"]);
-    succeeds(&lab, "alice", "palisade split-brain resolve web --keep dave --yes");
+    fails(
+        &lab,
+        "alice",
+        "palisade volume split-brain resolve web --keep alice --yes",
+        &["its disk is Outdated"],
+    );
+    succeeds(&lab, "alice", "palisade volume split-brain resolve web --keep dave --yes");
     shows(&lab, "charlie", "palisade drbdadm cstate web:dave", "Connected");
     succeeds(&lab, "alice", "palisade volume promote web alice");
     assert_eq!(checksum(&lab, "alice"), kept);
@@ -218,7 +223,7 @@ fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over
     for node in ["alice", "bob"] {
         shows(&lab, node, "palisade explain db", "Split brain");
     }
-    let resolve = "palisade split-brain resolve db --keep dave --yes --no-copy";
+    let resolve = "palisade volume split-brain resolve db --keep dave --yes --no-copy";
     fails(&lab, "alice", resolve, &["palisade service stop db"]);
     succeeds(&lab, "alice", &format!("palisade service stop db && {resolve}"));
     succeeds(&lab, "alice", "palisade volume promote db alice && palisade service start db");

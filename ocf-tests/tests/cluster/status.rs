@@ -46,8 +46,9 @@ fn status_follows_a_volume_from_redundant_to_lost() {
     is("bob", 1, json!(["degraded", 2, ["alice", "bob"]]));
     assert_eq!(status(&lab, "bob")["nodes"][2]["state"], "down");
     succeeds(&lab, "bob", "echo mine >/root/taken.tar.gz");
-    fails(&lab, "bob", "palisade report /root/taken.tar.gz", &["File exists"]);
-    let names = succeeds(&lab, "bob", "cd /root && grep mine taken.tar.gz && tar tzf $(palisade report)");
+    fails(&lab, "bob", "palisade cluster report /root/taken.tar.gz", &["File exists"]);
+    let names =
+        succeeds(&lab, "bob", "cd /root && grep mine taken.tar.gz && tar tzf $(palisade cluster report)");
     assert!(
         ["alice/palisade.log", "bob/drbd.conf", "charlie/unreachable.txt"]
             .iter()
@@ -90,7 +91,7 @@ fn doctor_names_the_causes_on_the_host() {
     let _turn = Turn::take().unwrap();
     let lab = with_web();
     healthy(&lab, "alice");
-    let findings = "palisade doctor --no-ssh --record >/dev/null; palisade metrics --once | grep ^palisade_doctor_finding";
+    let findings = "palisade doctor --no-ssh --record >/dev/null; palisade monitor metrics --once | grep ^palisade_doctor_finding";
     let before = shell(&lab, "alice", findings).out;
     let names = |node: &str, area: &str, text: &str| {
         shows(&lab, node, "palisade doctor --no-ssh", text);

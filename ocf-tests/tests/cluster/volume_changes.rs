@@ -368,13 +368,8 @@ fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
     for node in ["charlie", "dave"] {
         shows(&lab, node, "palisade drbdadm status web", "quorum:no");
     }
-    for command in ["delete web", "snapshots delete web daily"] {
-        fails(
-            &lab,
-            "charlie",
-            &format!("palisade volume {command} --yes"),
-            &["no quorum here", "alice, bob"],
-        );
+    for command in ["volume delete web", "snapshots delete web daily"] {
+        fails(&lab, "charlie", &format!("palisade {command} --yes"), &["no quorum here", "alice, bob"]);
     }
 
     fails(&lab, "charlie", "palisade volume delete idle --yes", &["no majority without alice, bob"]);

@@ -1,4 +1,4 @@
-//! Each command of `palisade volume` and `palisade tls` that writes or deletes, with something in its way that is not its own.
+//! Each command of `palisade volume` and `palisade cluster tls` that writes or deletes, with something in its way that is not its own.
 
 #![allow(clippy::unwrap_used)]
 
@@ -32,6 +32,11 @@ impl PoolServers {
     #[track_caller]
     fn volume(&self, words: &str) -> String {
         self.run("alice", &format!("palisade volume {words} 2>&1"))
+    }
+
+    #[track_caller]
+    fn snapshots(&self, words: &str) -> String {
+        self.run("alice", &format!("palisade snapshots {words} 2>&1"))
     }
 
     #[track_caller]
@@ -292,7 +297,7 @@ fn a_deposed_primary_and_a_detached_disk_are_left_alone() {
     until("a deposed Primary", || {
         shell(&site.0, "alice", "palisade explain web").out.contains("was cut off")
     });
-    assert!(site.volume("snapshot web s").contains("alice: no snapshot"));
+    assert!(site.snapshots("create web s").contains("alice: no snapshot"));
     assert_eq!(site.run("bob", "umount /mnt && debugfs -R 'cat /file' /var/lib/volumes/web.s"), "new");
     site.run("alice", "umount /srv/web");
     until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
@@ -348,11 +353,11 @@ fn create(site: &PoolServers) {
 
 fn snapshot(site: &PoolServers) {
     let read = |label: &str| site.run("bob", &format!("debugfs -R 'cat /file' /var/lib/volumes/web.{label}"));
-    site.keeps("bob", "/var/lib/volumes/web.old", "volume snapshot web old");
+    site.keeps("bob", "/var/lib/volumes/web.old", "snapshots create web old");
     site.run("alice", "test ! -e /var/lib/volumes/web.old && echo first >/srv/web/file");
-    site.volume("snapshot web old");
+    site.snapshots("create web old");
     site.run("alice", "echo second >/srv/web/file");
-    site.refused("volume snapshot web old", "choose another label");
+    site.refused("snapshots create web old", "choose another label");
     site.refused(&format!("volume create web.old {THREE}"), "already exists");
     assert_eq!(read("old"), "first");
     // XFS reports another alignment for a file that shares blocks.
@@ -364,22 +369,22 @@ fn snapshot(site: &PoolServers) {
 
     // What the administrator has frozen stays frozen.
     site.run("alice", "fsfreeze -f /srv/web");
-    site.volume("snapshot web frozen");
+    site.snapshots("create web frozen");
     site.run("alice", "fsfreeze -u /srv/web");
     assert_eq!(read("frozen"), "second");
 
     site.run("bob", "chattr +i /var/lib/volumes");
-    site.refused("volume snapshot web half", "bob: ");
+    site.refused("snapshots create web half", "bob: ");
     site.run("bob", "chattr -i /var/lib/volumes && palisade drbdadm disconnect web");
     site.run("alice", "test ! -e /var/lib/volumes/web.half && echo third >/srv/web/file");
-    assert!(site.volume("snapshot web stale").contains("bob: no snapshot"));
+    assert!(site.snapshots("create web stale").contains("bob: no snapshot"));
     site.run("bob", "test ! -e /var/lib/volumes/web.stale && palisade drbdadm connect web");
     until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
 }
 
 fn relocate(site: &PoolServers) {
     let before = site.files("web");
-    site.volume("snapshot web precious");
+    site.snapshots("create web precious");
     site.run("alice", "rm /var/lib/volumes/web.precious");
     for words in [
         "volume move web bob dave",
@@ -389,7 +394,7 @@ fn relocate(site: &PoolServers) {
     ] {
         site.refused(words, "bob has the only reachable copy of these snapshots of 'web': precious;");
     }
-    site.volume("snapshots delete web precious --yes");
+    site.snapshots("delete web precious --yes");
     for (to, why) in
         [("alice", "has a replica"), ("charlie", "diskless"), ("bob", "both the source and the destination")]
     {
@@ -412,7 +417,7 @@ fn relocate(site: &PoolServers) {
 fn undecided(site: &PoolServers) {
     site.volume(&format!("create odd {THREE}"));
     site.run("bob", "printf good | dd of=/var/lib/volumes/odd conv=notrunc,fsync status=none");
-    site.refused("scrub start odd --wait", "undecided");
+    site.refused("volume scrub start odd --wait", "undecided");
     for words in ["volume move odd bob dave", "volume remove-replica odd bob", "node replace bob dave"] {
         site.refused(words, "bob may have the only good copy");
     }
@@ -435,8 +440,8 @@ fn unresolved_verify(site: &PoolServers) {
     for words in ["volume move pair bob dave", "node replace bob dave"] {
         site.refused(words, "bob may have the only good copy; see 'palisade explain pair'");
     }
-    site.refused("scrub start pair --wait", "undecided");
-    site.run("alice", "palisade scrub resolve pair --keep bob --yes");
+    site.refused("volume scrub start pair --wait", "undecided");
+    site.run("alice", "palisade volume scrub resolve pair --keep bob --yes");
     until("the repair", || shell(&site.0, "alice", "palisade volume grow pair 12M").success);
     site.volume("delete pair --yes");
 }
@@ -452,7 +457,7 @@ fn small_tiebreaker(site: &PoolServers) {
     assert!(site.run("charlie", "palisade volume list").contains("Diskless"));
     let doctor = shell(&site.0, "charlie", "palisade doctor --no-ssh").out;
     assert!(doctor.contains("served by palisade-tiebreaker") && !doctor.contains("drbdadm up"), "{doctor}");
-    site.volume("snapshot web beside");
+    site.snapshots("create web beside");
     // An online resize2fs needs a capability that the lab may lack.
     site.run("alice", "umount /srv/web");
     site.volume("grow web 12M");
@@ -514,8 +519,13 @@ fn delete(site: &PoolServers) {
     }
     site.run("bob", "rm /etc/drbd.d/other.res && mv /etc/drbd.d/web.res /root");
     site.0.write("bob", "/etc/drbd.d/web.res", &resource("web", "disk /var/lib/volumes/web.old;")).unwrap();
-    for words in ["delete web --yes", "grow web 16M", "snapshot web s", "move web bob dave"] {
-        site.refused(&format!("volume {words}"), "bob: 'web' is a different volume");
+    for words in [
+        "volume delete web --yes",
+        "volume grow web 16M",
+        "snapshots create web s",
+        "volume move web bob dave",
+    ] {
+        site.refused(words, "bob: 'web' is a different volume");
     }
     site.run("bob", "{ echo 'global { usage-count no; }'; cat /root/web.res; } >/etc/drbd.d/web.res");
     assert_eq!(site.files("web"), before);
@@ -607,7 +617,7 @@ fn a_registration_or_protection_outlasts_a_restore_and_a_move_of_its_node() {
 }
 
 fn certificates(site: &PoolServers) {
-    let init = "tls init --ssh";
+    let init = "cluster tls init --ssh";
     site.run("bob", "mkdir -p /etc/tlshd.d");
     site.keeps("bob", "/etc/tlshd.d/ca.crt", init);
     site.keeps("bob", "/etc/tlshd.d/tls.key.next", init);
@@ -616,12 +626,12 @@ fn certificates(site: &PoolServers) {
     site.keeps("bob", "/root/nfs.pem", init);
     site.run("alice", "mkdir -p /etc/palisade/tls && echo mine >/etc/palisade/tls/ca.crt");
     site.refused(init, "ca.crt already exists");
-    site.run("alice", "rm /etc/palisade/tls/ca.crt && palisade tls init --ssh");
+    site.run("alice", "rm /etc/palisade/tls/ca.crt && palisade cluster tls init --ssh");
     site.run("bob", "echo '# another authority' >>/etc/tlshd.d/ca.crt");
     for name in ["../x", ".", "''"] {
-        site.refused(&format!("tls renew --on {name}"), "invalid node name");
+        site.refused(&format!("cluster tls renew --on {name}"), "invalid node name");
     }
-    site.run("alice", "palisade tls renew --ssh");
+    site.run("alice", "palisade cluster tls renew --ssh");
     site.run("bob", "grep -x x509.crl=/etc/tlshd.d/crl /etc/tlshd.conf && grep another /etc/tlshd.d/ca.crt");
     assert_eq!(site.run("bob", "cd /etc/tlshd.d; stat -c %a tls.crt ca.crt tls.key | xargs"), "644 644 600");
 }

@@ -79,7 +79,7 @@ fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one(
     let write = |byte| {
         format!("yes {byte} | dd of=/dev/drbd/by-res/web/0 bs=4K count=1 iflag=fullblock conv=fsync,nocreat")
     };
-    succeeds(&lab, "alice", &format!("{CREATE} && {} && palisade volume snapshot web old", write('a')));
+    succeeds(&lab, "alice", &format!("{CREATE} && {} && palisade snapshots create web old", write('a')));
     let old = digest(&lab, "alice", "web.old");
 
     // bob returns without its pool, which is in fstab.
@@ -260,7 +260,7 @@ fn damaged(lab: &Lab) {
     succeeds(
         lab,
         "alice",
-        "palisade volume create db --size 12M --on alice,bob,charlie && palisade volume snapshot db one",
+        "palisade volume create db --size 12M --on alice,bob,charlie && palisade snapshots create db one",
     );
     let good = digest(lab, "bob", "db.one");
     rot(lab, "alice", "db.one", 5);
@@ -292,7 +292,7 @@ fn take_with_hook(lab: &Lab) {
     fails(
         lab,
         "bob",
-        "palisade volume snapshot web bad",
+        "palisade snapshots create web bad",
         &["alice: no snapshot was taken", "database is busy"],
     );
     succeeds(lab, "alice", "echo first >/srv/web/file");
@@ -303,7 +303,6 @@ fn take_with_hook(lab: &Lab) {
     assert_eq!(digest(lab, "alice", "web.one"), digest(lab, "bob", "web.one"));
     assert_eq!(labels(lab, "charlie"), ["one:alice,bob"]);
     assert_eq!(list(lab, "bob")[0]["size"], 12 << 20);
-    fails(lab, "bob", "palisade volume snapshot list web", &["did you mean 'palisade snapshots list'?"]);
 }
 
 fn mount(lab: &Lab) {
@@ -334,7 +333,7 @@ fn restore_as_new(lab: &Lab) {
         "mount /dev/drbd101 /mnt && grep first /mnt/file && echo own >/mnt/file && umount /mnt",
     );
     refused(lab, "alice", "restore web one --as list", "'list' already exists");
-    assert!(succeeds(lab, "alice", "palisade volume snapshot list delete").contains("list.delete"));
+    assert!(succeeds(lab, "alice", "palisade snapshots create list delete").contains("list.delete"));
     succeeds(lab, "bob", "debugfs -R 'cat /file' /var/lib/volumes/list | grep own");
     succeeds(lab, "alice", "palisade volume delete list --yes");
 }
@@ -344,7 +343,7 @@ fn restore_in_place(lab: &Lab) {
     succeeds(
         lab,
         "alice",
-        "umount /srv/web && palisade volume grow web 16M && palisade volume snapshot web two",
+        "umount /srv/web && palisade volume grow web 16M && palisade snapshots create web two",
     );
     refused(lab, "bob", "restore web one", "nothing was changed");
     let typed = |name: &str| {
@@ -387,7 +386,7 @@ fn delete(lab: &Lab) {
     succeeds(
         lab,
         "alice",
-        "palisade volume create web.x --size 1M --on alice,bob && palisade volume snapshot web.x a",
+        "palisade volume create web.x --size 1M --on alice,bob && palisade snapshots create web.x a",
     );
     succeeds(
         lab,
@@ -434,7 +433,7 @@ fn cut_restore(lab: &Lab, victim: &str, other: &str, label: &str) {
 #[track_caller]
 fn is_not_served(lab: &Lab, node: &str) {
     let command = "palisade snapshots restore web one";
-    for refused in ["palisade drbdadm primary web", "palisade view create web backup"] {
+    for refused in ["palisade drbdadm primary web", "palisade snapshots view create web backup"] {
         fails(lab, node, refused, &["'web' is unavailable", command]);
     }
     fails(lab, node, "dd if=/dev/drbd100 of=/dev/null bs=4k count=1", &["dd: "]);
@@ -449,7 +448,7 @@ fn a_half_restored_volume_is_never_served() {
     succeeds(&lab, "alice", CREATE);
     succeeds(&lab, "alice", SHORT_TIMEOUTS);
     scramble(&lab, "alice");
-    succeeds(&lab, "alice", "palisade volume snapshot web one && palisade volume snapshot web two");
+    succeeds(&lab, "alice", "palisade snapshots create web one && palisade snapshots create web two");
     let wanted = digest(&lab, "bob", "web.one");
     scramble(&lab, "alice");
     guaranteed(&lab, "bob");
@@ -460,8 +459,8 @@ fn a_half_restored_volume_is_never_served() {
     power_on(&lab, "alice");
     shows(&lab, "alice", "palisade drbdadm status web", "peer-disk:UpToDate");
     is_not_served(&lab, "alice");
-    for command in ["snapshot web", "grow web 16M", "snapshots delete web one --yes"] {
-        fails(&lab, "bob", &format!("palisade volume {command}"), &["'web' is unavailable"]);
+    for command in ["snapshots create web", "volume grow web 16M", "snapshots delete web one --yes"] {
+        fails(&lab, "bob", &format!("palisade {command}"), &["'web' is unavailable"]);
     }
 
     // It is finished on another node, while the first one is down with half of the data.
@@ -506,7 +505,7 @@ fn a_service_stays_stopped_until_it_is_restored() {
     let fill = "dd if=/dev/urandom of=/srv/web/file bs=1M count=8 conv=notrunc && md5sum /srv/web/file";
     succeeds(&lab, "alice", "palisade service move web alice");
     let wanted = succeeds(&lab, "alice", fill);
-    succeeds(&lab, "alice", &format!("palisade volume snapshot web one && {fill}"));
+    succeeds(&lab, "alice", &format!("palisade snapshots create web one && {fill}"));
     refused(&lab, "bob", "restore web one --yes", "palisade service stop web");
     succeeds(&lab, "bob", "palisade service stop web");
 
@@ -545,7 +544,7 @@ fn a_schedule_deletes_only_its_own_snapshots() {
     let _turn = Turn::take().unwrap();
     let lab = pools(4);
     succeeds(&lab, "alice", &format!("{CREATE} --mkfs ext4 --mount /srv/web"));
-    succeeds(&lab, "alice", &format!("{SHORT_TIMEOUTS} && palisade volume snapshot web auto-mine"));
+    succeeds(&lab, "alice", &format!("{SHORT_TIMEOUTS} && palisade snapshots create web auto-mine"));
     snapshots(&lab, "charlie", "schedule web --every 366d --keep 2");
     assert_eq!(snapshots(&lab, "bob", "schedule web"), "web: a snapshot every 366d; keeps the last 2\n");
     for node in ["alice", "bob"] {
@@ -606,7 +605,7 @@ fn deleting_a_volume_detaches_its_snapshots() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);
     succeeds(&lab, "alice", CREATE);
-    succeeds(&lab, "alice", "palisade volume snapshot web one");
+    succeeds(&lab, "alice", "palisade snapshots create web one");
     snapshots(&lab, "alice", "attach web one");
     succeeds(&lab, "alice", "palisade volume delete web --yes");
     succeeds(&lab, "alice", "test ! -e /dev/drbd/snapshots/web");

@@ -42,7 +42,7 @@ fn one_command_makes_a_volume_and_others_change_it() {
     assert!(said.contains("web: 100 MiB on alice and bob, /dev/drbd100 on each node"), "{said}");
     lab.write("alice", "/srv/web/file", "kept").unwrap();
     // In a real terminal.
-    let top = "tmux new-session -d -x 80 -y 24 -s top palisade top; tmux capture-pane -p -t top";
+    let top = "tmux new-session -d -x 80 -y 24 -s top palisade monitor top; tmux capture-pane -p -t top";
     until("the volume on the screen", || shell(&lab, "alice", top).out.contains("web  Primary"));
     lab.must_on("alice", &["sh", "-c", "tmux send-keys -t top q"]).unwrap();
     let list = done(&lab, "charlie", "list --json");
@@ -63,7 +63,7 @@ fn one_command_makes_a_volume_and_others_change_it() {
     // Proxmox VE would give the disk to another guest.
     fails(&lab, "alice", &format!("palisade volume {create} --allow-degraded"), &["already exists"]);
 
-    for (directory, run) in [("backups/settings", "backup run"), ("schedules", "volume snapshots run")] {
+    for (directory, run) in [("backups/settings", "backup run"), ("schedules", "snapshots run")] {
         let path = format!("/var/lib/palisade/{directory}/web.json");
         assert!(shell(&lab, "bob", &format!("install -D /dev/null {path}")).success);
         for command in ["status", "doctor --no-ssh", run] {

@@ -13,14 +13,12 @@ use crate::outcome::exit_status;
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     Set(setup::Args),
-    Setup(setup::Args),
     Show(show::Args),
     Create(create::Args),
     List(list::Args),
     Restore(restore::Args),
     Verify(verify::Args),
     Delete(forget::Args),
-    Forget(forget::Args),
     Run(run::Args),
 }
 
@@ -32,12 +30,12 @@ pub fn run(command: &Command) -> i32 {
     let fully = |()| Finished::Fully;
     as_root(|| match command {
         Command::Show(args) => show::run(args).map(fully),
-        Command::Set(args) | Command::Setup(args) => setup::run(args).map(fully),
+        Command::Set(args) => setup::run(args).map(fully),
         Command::Create(args) => create::run(args),
         Command::List(args) => list::run(args).map(fully),
         Command::Restore(args) => restore::run(args),
         Command::Verify(args) => verify::run(args),
-        Command::Delete(args) | Command::Forget(args) => forget::run(args).map(fully),
+        Command::Delete(args) => forget::run(args).map(fully),
         Command::Run(args) => run::run(args),
     })
 }

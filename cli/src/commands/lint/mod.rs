@@ -58,8 +58,9 @@ fn check(args: &Args) -> Result<i32, Failure> {
     for name in &args.allow {
         if !RULES.iter().any(|rule| rule.name == name) {
             let hint = suggestion(name, RULES.iter().map(|rule| rule.name));
-            let text =
-                format!("palisade lint: unknown rule '{name}'.{hint} Use --list-rules to list all rules.");
+            let text = format!(
+                "palisade config lint: unknown rule '{name}'.{hint} Use --list-rules to list all rules."
+            );
             return Err(Failure::new(EXIT_USAGE, text));
         }
     }
@@ -69,7 +70,10 @@ fn check(args: &Args) -> Result<i32, Failure> {
     }
     let files = if args.files.is_empty() {
         let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(|| {
-            Failure::new(EXIT_USAGE, "palisade lint: /etc/drbd.conf not found; specify a file to check.")
+            Failure::new(
+                EXIT_USAGE,
+                "palisade config lint: /etc/drbd.conf not found; specify a file to check.",
+            )
         })?;
         vec![file]
     } else {

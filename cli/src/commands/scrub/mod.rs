@@ -81,7 +81,7 @@ pub fn run(args: &Args) -> i32 {
             scrub::resolve(resource, keep, *yes).and_then(|state| conclude(resource, &state))
         }
     };
-    exit_status("scrub", result)
+    exit_status("volume scrub", result)
 }
 
 fn start(target: &str, waits: bool) -> Result<()> {

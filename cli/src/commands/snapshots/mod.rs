@@ -3,11 +3,9 @@
 mod list;
 pub mod view;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::Result;
 use clap::Subcommand;
 use palisade_commands::volume::snapshot::{Named, attach, delete, mount, restore, schedule, take};
-use palisade_ui::Errors;
-use palisade_volume::config::load_layout;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -33,7 +31,7 @@ pub enum Command {
 
 pub fn run(command: &Command) -> Result<()> {
     match command {
-        Command::Create(args) => create(args),
+        Command::Create(args) => take::run(args),
         Command::List(args) => list::run(args),
         Command::Mount(args) => mount::mount(args),
         Command::Unmount(args) => mount::unmount(args),
@@ -44,15 +42,4 @@ pub fn run(command: &Command) -> Result<()> {
         Command::Schedule(args) => schedule::run(args),
         Command::Run => schedule::run_due(),
     }
-}
-
-pub fn create(args: &take::Args) -> Result<()> {
-    let name = &args.name;
-    // A volume may have the name of a subcommand, so this is only a hint.
-    if Command::has_subcommand(name)
-        && let Err(why) = load_layout(name)
-    {
-        bail!(Errors::from(why).and(anyhow!("did you mean 'palisade snapshots {name}'?")));
-    }
-    take::run(args)
 }

@@ -101,7 +101,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Delete(Delete { resource, name, force }) => view::delete(resource, name, *force),
         Command::Forget(Forget { resource, checkpoint }) => view::forget(resource, checkpoint),
     };
-    exit_status("view", result)
+    exit_status("snapshots view", result)
 }
 
 fn create(args: &Create) -> Result<()> {

@@ -30,5 +30,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Resolve(args) => resolve::run(args),
         Command::Merge(args) => merge::run(args),
     };
-    outcome::exit_status("split-brain", result)
+    outcome::exit_status("volume split-brain", result)
 }

@@ -28,7 +28,7 @@ pub fn run(args: &Args) -> Result<()> {
     if !args.no_files {
         divergences.iter_mut().for_each(|divergence| find_files(&sides, name, divergence));
     }
-    sides.errors.messages().iter().for_each(|why| errln!("palisade split-brain: {why}."));
+    sides.errors.messages().iter().for_each(|why| errln!("palisade volume split-brain: {why}."));
     if args.json {
         // Texts and numbers only: this cannot fail.
         outln!("{}", serde_json::to_string_pretty(&divergences).unwrap_or_default());

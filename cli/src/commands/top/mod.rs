@@ -53,13 +53,15 @@ fn seconds(text: &str) -> Result<f64, String> {
 #[must_use]
 pub fn run(args: &Args) -> i32 {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
-        errln!("palisade top: requires a terminal; in scripts, use 'palisade drbdsetup status --json'.");
+        errln!(
+            "palisade monitor top: requires a terminal; in scripts, use 'palisade drbdsetup status --json'."
+        );
         return 1;
     }
     match ratatui::run(|terminal| live(terminal, &looks(Duration::from_secs_f64(args.delay)))) {
         Ok(()) => 0,
         Err(why) => {
-            errln!("palisade top: cannot use the terminal: {why}.");
+            errln!("palisade monitor top: cannot use the terminal: {why}.");
             1
         }
     }

@@ -5,11 +5,10 @@ mod pools;
 
 use palisade_commands::volume::{
     add_replica, attach, clone, create, delete, grow, move_replica, plugin, policy, promote, rebuild,
-    remove_replica, rename, set, snapshot,
+    remove_replica, rename, set,
 };
 use palisade_remote::attempt;
 
-use super::snapshots;
 use crate::outcome::exit_status;
 
 #[derive(Debug, clap::Subcommand)]
@@ -29,10 +28,6 @@ pub enum Command {
     Policy(policy::Args),
     Rebuild(rebuild::Args),
     Promote(promote::Args),
-    Snapshot(snapshot::take::Args),
-    /// List, mount, attach, restore, delete and schedule the snapshots of a volume
-    #[command(subcommand)]
-    Snapshots(snapshots::Command),
     Clone(clone::Args),
     Delete(delete::Args),
     Plugin(plugin::Args),
@@ -68,8 +63,6 @@ pub fn run(command: &Command) -> i32 {
         Command::Policy(args) => policy::run(args),
         Command::Rebuild(args) => rebuild::run(args),
         Command::Promote(args) => promote::run(args),
-        Command::Snapshot(args) => snapshots::create(args),
-        Command::Snapshots(command) => snapshots::run(command),
         Command::Clone(args) => clone::run(args),
         Command::Delete(args) => delete::run(args),
         Command::Plugin(args) => plugin::run(args),

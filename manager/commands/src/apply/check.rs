@@ -83,7 +83,7 @@ impl Executor<'_> {
             !has_site || volume.replicas.is_some() || args.nodes().len() > 2,
             "an asynchronous replica needs three other nodes; add a tiebreaker"
         );
-        create::rehearse(&args, &Holder::new("apply").of(&[name]))?;
+        create::rehearse(&args, &Holder::new("config apply").of(&[name]))?;
         service
             .filter(|_| volume.replicas.is_none())
             .map_or(Ok(()), |service| self.service(name, service)?.on_new(volume, args.network).rehearse())

@@ -9,7 +9,7 @@ use super::observe;
 
 pub fn run() -> Result<Definition> {
     let (mut definition, mut reasons) = (Definition::default(), Errors::default());
-    for (name, resource) in observe::cluster(&definition, "export")? {
+    for (name, resource) in observe::cluster(&definition, "config export")? {
         match resource {
             Resource::Volume(mut found) => {
                 if found.volume.replicas.is_some() {

@@ -61,7 +61,7 @@ impl Args {
     }
 
     fn observe(&self, wanted: &Definition) -> Result<Observed> {
-        let mut observed = observe::cluster(wanted, "apply")?;
+        let mut observed = observe::cluster(wanted, "config apply")?;
         observed.retain(|name, _| self.covers(name));
         Ok(observed)
     }

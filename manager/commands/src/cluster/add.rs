@@ -1,4 +1,4 @@
-//! `palisade cluster add`.
+//! Adds a node to Corosync and Pacemaker, for `palisade node add` and `replace`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,7 +12,6 @@ use palisade_node::pacemaker::Tool;
 use palisade_pacemaker::cib::Cib;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{Node, Nodes};
-use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_ui::{Errors, outln};
 use palisade_volume::config::network::Network;
@@ -20,20 +19,15 @@ use palisade_volume::config::network::Network;
 use super::fencing::{self, Devices, Method};
 use super::join::{self, Server};
 use super::{on, remove};
-use crate::check_spelling;
 
-/// Add a node to the cluster
-///
-/// Run it on a member, while all members are up. If the command is interrupted, repeat it to resume.
-#[derive(Debug, clap::Args)]
+/// The node to add.
+#[derive(Debug)]
 pub struct Args {
-    /// The new node, named as in 'uname -n'
+    /// Named as in `uname -n`.
     pub node: String,
-    /// Network of each Corosync link, in their order (default: those of this node)
-    #[arg(long, visible_alias = "cluster-network")]
+    /// The network of each Corosync link, in their order. Empty stands for those of this node.
     pub network: Vec<Network>,
-    /// TOML file with the new node's fence device, if the cluster uses such devices
-    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    /// A TOML file with its fence device.
     pub fence_devices: Option<PathBuf>,
 }
 
@@ -51,18 +45,10 @@ pub struct Plan {
     ousted: Option<String>,
 }
 
-pub fn run(args: &Args) -> Result<()> {
-    Conf::check_ours()?;
-    check_spelling([&args.node], &Conf::member_names())?;
-    let members = Conf::installed()?.node_names().into_iter().chain([args.node.clone()]).collect();
-    let (nodes, reasons) = Nodes::reach(&members, &Holder::new(&format!("cluster add {}", args.node)));
-    Plan::new(&nodes, args, None, reasons)?.execute()
-}
-
 impl Plan {
     /// Runs all checks, and changes nothing. `ousted` is replaced in one change: with one more node that is not online yet,
     /// the others would lose quorum.
-    pub fn new(nodes: &Nodes, args: &Args, ousted: Option<&str>, mut reasons: Errors) -> Result<Self> {
+    pub fn new(nodes: &Nodes, args: &Args, ousted: Option<&str>) -> Result<Self> {
         let (new, local) = (&args.node, Node::local()?);
         let pacemaker = Pacemaker(&local);
         let (cib, status, before) = (pacemaker.cib()?, pacemaker.quorate_status()?, Conf::installed()?);
@@ -70,12 +56,13 @@ impl Plan {
         members.retain(|node| Some(node.as_str()) != ousted);
         members.insert(new.clone());
         let nodes = nodes.only(|node| members.contains(node));
-        if reasons.is_empty() {
-            let missing = members.iter().filter(|node| !nodes.has(node));
-            reasons.extend(missing.map(|node| {
+        let mut reasons: Errors = members
+            .iter()
+            .filter(|node| !nodes.has(node))
+            .map(|node| {
                 anyhow!("{node}: is unreachable; the cluster can change only with all other nodes up")
-            }));
-        }
+            })
+            .collect();
         reasons.extend(ousted.and_then(|old| remove::check_fenced(old, &status).err()));
         let servers = join::inspect(&nodes, &mut reasons);
         let find = |name: &str| servers.iter().find(|server| server.name == name);

@@ -1,4 +1,4 @@
-//! `palisade cluster remove`.
+//! Removes a node from Corosync and Pacemaker, for `palisade node remove` and `replace`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::status::Status;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{Absent, Node, Nodes};
-use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::{departed, pending};
 use palisade_ui::text::listed;
@@ -25,24 +24,6 @@ use palisade_volume::config::is_local;
 use super::{fencing, on};
 
 const FORGET_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Remove a node from the cluster
-///
-/// Run it on another member. The node may be down, but must not be part of a service; 'palisade node remove' also moves its
-/// volumes and services. If the command is interrupted, repeat it to resume.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// The node to remove
-    node: String,
-}
-
-pub fn run(args: &Args) -> Result<()> {
-    Conf::check_ours()?;
-    let (old, conf) = (&args.node, Conf::installed()?);
-    let names = conf.node_names().into_iter().chain([old.clone()]).collect();
-    let (nodes, absent) = Nodes::available(&names, &Holder::new(&format!("cluster remove {old}")))?;
-    execute(&nodes, &absent, old)
-}
 
 /// Fails if a node could not leave the cluster, even after it has left all volumes. `joining` nodes will be added first.
 pub fn check(absent: &Absent, old: &str, joining: usize) -> Result<()> {

@@ -57,8 +57,7 @@ pub fn run(args: &Args) -> Result<()> {
     reasons.ok(members::check_space(&plans));
     reasons.ok(Site::check_in_cluster(&plans));
     let add = args.newcomer.for_cluster(new)?;
-    let add =
-        add.and_then(|add| reasons.ok(cluster::add::Plan::new(&site.nodes, &add, None, Errors::default())));
+    let add = add.and_then(|add| reasons.ok(cluster::add::Plan::new(&site.nodes, &add, None)));
     check_distinct(&reasons)?;
     if add.is_none() && plans.is_empty() && !site.volumes(new, |_, hosts| hosts.contains(new)).is_empty() {
         outln!("{new}: already has its volumes; nothing was changed");

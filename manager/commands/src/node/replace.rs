@@ -151,7 +151,7 @@ impl ClusterStep {
         if !is_halfway && (!is_known || old == new) {
             return Ok(None);
         }
-        let plan = |ousted| cluster::add::Plan::new(&site.nodes, &add, ousted, Errors::default());
+        let plan = |ousted| cluster::add::Plan::new(&site.nodes, &add, ousted);
         if old == new {
             cluster::remove::check_fenced(old, &status)?;
             return plan(None).map(Self::AddLast).map(Some);

@@ -21,7 +21,7 @@ use crate::confirmed;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn call(resource: &str, request: Request) -> Result<Payload> {
-    reply::payload("scrub", resource, engines::call(resource, request))
+    reply::payload("volume scrub", resource, engines::call(resource, request))
 }
 
 /// The state of `RESOURCE` or `RESOURCE/VOLUME`, with only the volumes that are meant and can be scrubbed.
@@ -36,7 +36,7 @@ fn select(target: &str) -> Result<ResourceStatus> {
     }
     state.devices.retain(|device| device.scrub.is_some());
     if state.devices.is_empty() {
-        bail!("{target} has only one replica, or its engine is too old for scrubs; see 'palisade status'");
+        bail!("{target} has only one replica; see 'palisade status'");
     }
     Ok(state)
 }

@@ -64,7 +64,7 @@ impl Sides {
     /// Asks all nodes that the configuration of this one names.
     pub fn collect(name: &str, what: &str) -> Result<Self> {
         let hosts = hosts(name)?;
-        let holder = operation::Holder::new(&format!("split-brain {what} {name}")).of(&[name]);
+        let holder = operation::Holder::new(&format!("volume split-brain {what} {name}")).of(&[name]);
         let (nodes, mut errors) = Nodes::reach(&hosts, &holder);
         let mut reports = Vec::new();
         for node in &nodes.sessions {

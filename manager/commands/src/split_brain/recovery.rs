@@ -45,7 +45,7 @@ pub fn save_copy(node: &Node, name: &str, label: &str, changes: u64, is_optional
             Ok(true)
         }
         Err(why) if is_optional => {
-            errln!("palisade split-brain: no copy was saved: {}.", palisade_os::error::report(&*why));
+            errln!("palisade volume split-brain: no copy was saved: {}.", palisade_os::error::report(&*why));
             Ok(false)
         }
         Err(why) => {

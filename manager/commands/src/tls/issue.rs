@@ -159,7 +159,7 @@ impl NodeKeys {
     fn keys(wanted: &NodeArgs, names: &BTreeMap<String, Names>, replace: &Replace) -> Result<Self> {
         let there: BTreeSet<String> =
             names.keys().filter(|name| wanted.ssh || is_local(name)).cloned().collect();
-        let nodes = Nodes::connect(&there, &operation::Holder::new("tls").of(&[]))?;
+        let nodes = Nodes::connect(&there, &operation::Holder::new("cluster tls").of(&[]))?;
         let keys = nodes.each(|_| Some(Task::TlsKey { replace: replace.clone() }))?;
         Ok(Self { nodes, keys: keys.into_iter().collect() })
     }

@@ -20,7 +20,7 @@ pub fn reports(of_all: bool) -> Result<(Vec<(String, Report)>, Errors)> {
     let own = known.keys().find(|name| is_local(name)).cloned().unwrap_or(own);
     Ok(if of_all {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
-        let (nodes, reasons) = Nodes::reach(&all, &operation::Holder::new("tls").of(&[]));
+        let (nodes, reasons) = Nodes::reach(&all, &operation::Holder::new("cluster tls").of(&[]));
         (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
     } else {
         (vec![(own.clone(), files::report(&own))], Errors::default())

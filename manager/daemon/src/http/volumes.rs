@@ -86,7 +86,7 @@ pub async fn list_snapshots(manager: Shared, Name(name): Name) -> Result<Json<Va
             .with(format!("volume '{}' not found; see /v1/volumes", name.escape_debug()))
             .into());
     }
-    survey(&["volume", "snapshots", "list", "--json", "--", &name]).await
+    survey(&["snapshots", "list", "--json", "--", &name]).await
 }
 
 /// Runs a command that asks the nodes, and returns its JSON.

@@ -113,7 +113,7 @@ fn fencing(resource: &str, file: &str) -> Option<Finding> {
     let program = palisade_os::program::current().ok()?;
     let command = format!("palisade cluster fence test {resource}");
     let mut test = Command::new(program);
-    test.args(["fence", "test", "--config-file", file, resource])
+    test.args(["cluster", "fence", "test", "--config-file", file, resource])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());

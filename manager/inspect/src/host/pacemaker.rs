@@ -135,10 +135,12 @@ pub fn unfinished_cluster(cib: &Cib) -> Option<Problem> {
 fn last_addition() -> Option<String> {
     let history = manager::peek(&call::history()).ok()?;
     let adds_it = |command: &String| {
-        let verbs = ["cluster add ", "node add ", "node replace "];
+        let verbs = ["node add ", "node replace "];
         verbs.iter().any(|verb| command.starts_with(verb)) && command.rsplit(' ').next().is_some_and(is_local)
     };
-    let latest_first = history.into_iter().rev().map(|operation| operation.command);
+    // Release 0.3.0 may have recorded a `cluster add`.
+    let latest_first =
+        history.into_iter().rev().map(|one| one.command.replacen("cluster add ", "node add ", 1));
     latest_first.take_while(|command| command != "cluster create").find(adds_it)
 }
 

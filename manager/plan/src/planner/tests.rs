@@ -87,7 +87,8 @@ fn removal_is_on_request_and_spares_what_is_foreign() {
     let found = observed(|_| ());
     assert_eq!(lines(BARE, &found, Extras::Keep), [""; 0]);
     assert_eq!(lines("version = 1", &found, Extras::Keep), [""; 0]);
-    let parts = ["service", "asynchronous replica far", "tiebreaker c", "backup setup", "snapshot schedule"];
+    let parts =
+        ["service", "asynchronous replica far", "tiebreaker c", "backup settings", "snapshot schedule"];
     assert_eq!(lines(BARE, &found, Extras::Remove), parts.map(|part| format!("- db: {part}")));
     assert_eq!(
         lines("version = 1", &found, Extras::Remove),

@@ -6,7 +6,7 @@ use palisade_ui::notice;
 
 use crate::engines;
 
-/// Prints the warnings of a reply, and turns a refusal into an error. `command` is the one of `palisade`, such as `view`.
+/// Prints the warnings of a reply, and turns a refusal into an error. `command` is the one of `palisade`, such as `volume scrub`.
 pub fn payload(command: &str, resource: &str, reply: Result<Reply, ClientError>) -> Result<Payload> {
     match reply {
         Ok(Reply::Ok { payload, warnings }) => {
@@ -18,15 +18,15 @@ pub fn payload(command: &str, resource: &str, reply: Result<Reply, ClientError>)
         Ok(Reply::Refused(refusal)) => Err(anyhow!("{resource}: {}", refusal.info.join(" "))),
         // An engine closes the connection on a command that it does not know.
         Ok(Reply::Unsupported { .. }) | Err(ClientError::Closed { .. }) => Err(anyhow!(
-            "{resource}: the engine has exited, or is too old for {command}s; see its log, or run 'palisade upgrade engine {resource}'"
+            "{resource}: the engine has exited, or does not support 'palisade {command}'; see its log"
         )),
-        Err(error @ ClientError::NotRunning { .. }) => {
-            Err(anyhow!("{error}; a {command} needs a resource that is up and not served by kernel DRBD"))
-        }
+        Err(error @ ClientError::NotRunning { .. }) => Err(anyhow!(
+            "{error}; 'palisade {command}' needs a resource that is up and not served by kernel DRBD"
+        )),
         Err(error) => Err(error.into()),
     }
 }
 
 pub fn call(resource: &str, request: Request) -> Result<Payload> {
-    payload("view", resource, engines::call(resource, request))
+    payload("snapshots view", resource, engines::call(resource, request))
 }

@@ -16,15 +16,14 @@ fn backups_are_incremental_and_restore_in_every_way() {
 }
 
 fn set_up(lab: &Lab) {
-    let setup =
-        |directory: &str| format!("setup web --repository {directory} --password-file /root/password");
+    let setup = |directory: &str| format!("set web --repository {directory} --password-file /root/password");
     refused(lab, "alice", "create web", "no backup settings");
     succeeds(lab, "alice", "mkdir /srv/mine && echo precious >/srv/mine/file");
     refused(lab, "alice", &setup("/srv/mine"), "has files, but no restic repository");
     assert_eq!(succeeds(lab, "alice", "ls /srv/mine"), "file\n");
     refused(lab, "bob", &setup("/srv/web/backups"), "is on the volume 'web' itself");
     refused(lab, "alice", &setup("/srv/local"), "add --on alice");
-    backup(lab, "alice", &format!("setup web {SFTP}"));
+    backup(lab, "alice", &format!("set web {SFTP}"));
     refused(
         lab,
         "bob",
@@ -43,14 +42,22 @@ fn incremental(lab: &Lab) -> String {
         "alice",
         "cd /srv/web && mkdir 'a $b' && echo first >'a $b/file' && ln -s /etc out && echo x >other",
     );
-    succeeds(lab, "bob", "palisade view create web mine --no-device --checkpoint palisade-backup-1");
+    succeeds(
+        lab,
+        "bob",
+        "palisade snapshots view create web mine --no-device --checkpoint palisade-backup-1",
+    );
     let first = create(lab, "alice", "web");
     assert_eq!((&*first.node, first.read), ("bob", 32 * MIB));
 
     succeeds(lab, "alice", "echo second >'/srv/web/a $b/file'; umount /srv/web");
     // Alice has never uploaded, and bob's checkpoint is gone with its engine.
-    succeeds(lab, "bob", "palisade view delete web mine && palisade view list | grep 'palisade-backup-1 '");
-    succeeds(lab, "bob", "palisade upgrade-engine web");
+    succeeds(
+        lab,
+        "bob",
+        "palisade snapshots view delete web mine && palisade snapshots view list | grep 'palisade-backup-1 '",
+    );
+    succeeds(lab, "bob", "palisade upgrade engine web");
     redundant(lab);
     until("a failover", || shell(lab, "bob", "palisade drbdadm primary web").success);
     let second = create(lab, "bob", "web");
@@ -58,7 +65,8 @@ fn incremental(lab: &Lab) -> String {
     assert_eq!(stored(lab, &second.id), on_disk(lab, "bob", "web", 32));
     succeeds(lab, "bob", "palisade drbdadm secondary web");
     for node in ["alice", "bob"] {
-        let left = succeeds(lab, node, "palisade view list; grep palisade-backup /proc/mounts || true");
+        let left =
+            succeeds(lab, node, "palisade snapshots view list; grep palisade-backup /proc/mounts || true");
         assert!(left.starts_with("No views") && left.matches("palisade-backup").count() == 1, "{left}");
     }
     first.id
@@ -108,12 +116,12 @@ fn schedule_and_forget(lab: &Lab, first: &str) {
     );
     let other = create(lab, "bob", &format!("old {SFTP}")).id;
     for id in [foreign.trim(), &other] {
-        refused(lab, "alice", &format!("forget web {id} --yes"), "has no backup");
+        refused(lab, "alice", &format!("delete web {id} --yes"), "has no backup");
     }
-    refused(lab, "alice", &format!("forget web {first}"), "nothing was changed");
-    backup(lab, "alice", &format!("forget web {first} --yes"));
+    refused(lab, "alice", &format!("delete web {first}"), "nothing was changed");
+    backup(lab, "alice", &format!("delete web {first} --yes"));
 
-    backup(lab, "alice", "setup web --every 1d --keep 1");
+    backup(lab, "alice", "set web --every 1d --keep 1");
     for node in ["alice", "bob"] {
         succeeds(
             lab,
@@ -140,7 +148,7 @@ fn schedule_and_forget(lab: &Lab, first: &str) {
     shows(
         lab,
         "alice",
-        "palisade metrics --once",
+        "palisade monitor metrics --once",
         "palisade_backup_last_success_timestamp_seconds{name=\"web\"}",
     );
     succeeds(lab, "alice", "palisade volume delete web --yes");

@@ -41,7 +41,7 @@ fn damage_is_listed_skipped_and_repaired() {
     assert_eq!(listed(lab, "alice", "state"), ["unchecked", "unchecked", "damaged"]);
     backup(lab, "alice", &format!("verify web {}", ids(lab, "alice")[0]));
     shows(lab, "charlie", "palisade status", "backup damaged");
-    shows(lab, "alice", "palisade metrics --once", "palisade_backup_verify_failed{name=\"web\"} 1");
+    shows(lab, "alice", "palisade monitor metrics --once", "palisade_backup_verify_failed{name=\"web\"} 1");
 
     refused(lab, "bob", "restore web latest --as copy", "palisade volume delete copy");
     let output = flawed(lab, "bob", "restore web latest --as copy --allow-damage");
@@ -124,7 +124,7 @@ fn a_new_restic_repairs_packs_without_an_administrator() {
     }
 
     succeeds(lab, "charlie", &format!("rm {LARGEST_PACK}"));
-    refused(lab, "bob", &format!("forget web {} --yes", ids(lab, "bob")[2]), "the space is not freed yet");
+    refused(lab, "bob", &format!("delete web {} --yes", ids(lab, "bob")[2]), "the space is not freed yet");
     is_healed(lab, &wanted);
 
     // The volume no longer has the data.

@@ -22,7 +22,7 @@ fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
     let lab = servers();
     create_volume(&lab, "");
     succeeds(&lab, "alice", SHORT_TIMEOUTS);
-    backup(&lab, "alice", &format!("setup web {SFTP}"));
+    backup(&lab, "alice", &format!("set web {SFTP}"));
     scramble(&lab, "alice", 0, 32);
     let mut good = vec![(create(&lab, "alice", "web").id, on_disk(&lab, "alice", "web", 32))];
     let mut continues = |mib: u64| {
@@ -70,7 +70,7 @@ fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
     assert!(running.wait().unwrap().success());
     let during = ids(&lab, "bob").pop().unwrap();
     assert_eq!(stored(&lab, &during), wanted);
-    backup(&lab, "bob", &format!("forget web {during} --yes"));
+    backup(&lab, "bob", &format!("delete web {during} --yes"));
     power_on(&lab, "alice");
     continues(32);
 
@@ -85,7 +85,7 @@ fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
             succeeds(
                 &lab,
                 "bob",
-                "palisade view delete web --force $(palisade view list | grep -om1 'palisade-backup-[0-9]*')",
+                "palisade snapshots view delete web --force $(palisade snapshots view list | grep -om1 'palisade-backup-[0-9]*')",
             );
         },
     ];
@@ -95,20 +95,20 @@ fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
         redundant(&lab);
         scramble(&lab, "alice", 0, 96);
         succeeds(&lab, "charlie", "touch /tmp/mark");
-        backup(&lab, "bob", "setup web --on bob");
+        backup(&lab, "bob", "set web --on bob");
         let mut running = slow_backup(&lab);
         fault();
         assert!(!running.wait().unwrap().success());
-        backup(&lab, "bob", "setup web --on alice,bob");
+        backup(&lab, "bob", "set web --on alice,bob");
         continues(96);
     }
 
     // The scratch directory fills up, and the volume continues.
-    refused(&lab, "alice", "setup web --scratch-dir /srv/scratch", "/srv/scratch");
+    refused(&lab, "alice", "set web --scratch-dir /srv/scratch", "/srv/scratch");
     for node in ["alice", "bob"] {
         succeeds(&lab, node, "mkdir /srv/scratch && mount -t tmpfs -o size=4M small /srv/scratch");
     }
-    backup(&lab, "bob", "setup web --on bob --scratch-dir /srv/scratch");
+    backup(&lab, "bob", "set web --on bob --scratch-dir /srv/scratch");
     scramble(&lab, "alice", 0, 96);
     succeeds(&lab, "charlie", "touch /tmp/mark");
     let mut running = slow_backup(&lab);
@@ -116,7 +116,7 @@ fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
     lab.order("link", &["charlie", "--reset"]).unwrap();
     assert!(!running.wait().unwrap().success());
     shows(&lab, "bob", "palisade doctor --no-ssh", "/srv/scratch: the file system is full");
-    backup(&lab, "bob", "setup web --on alice,bob");
+    backup(&lab, "bob", "set web --on alice,bob");
     continues(96);
     assert_eq!(["web", "web --full"].map(|words| create(&lab, "bob", words).read), [0, 96 * MIB]);
 }
@@ -127,7 +127,7 @@ fn a_restore_continues_after_a_power_cut_and_the_loss_of_the_volume() {
     let lab = servers();
     create_volume(&lab, "");
     succeeds(&lab, "alice", SHORT_TIMEOUTS);
-    backup(&lab, "alice", &format!("setup web {SFTP}"));
+    backup(&lab, "alice", &format!("set web {SFTP}"));
     scramble(&lab, "alice", 0, 32);
     let (id, wanted) = (create(&lab, "alice", "web").id, on_disk(&lab, "alice", "web", 32));
     scramble(&lab, "alice", 0, 32);
@@ -146,7 +146,7 @@ fn a_restore_continues_after_a_power_cut_and_the_loss_of_the_volume() {
             &["'web' is unavailable", &format!("'palisade backup restore web {id}'")],
         );
     }
-    refused(&lab, "bob", &format!("forget web {id} --yes"), "is needed to finish");
+    refused(&lab, "bob", &format!("delete web {id} --yes"), "is needed to finish");
     backup(&lab, "bob", &format!("restore web {id} --yes"));
     power_on(&lab, "alice");
     redundant(&lab);
@@ -159,6 +159,6 @@ fn a_restore_continues_after_a_power_cut_and_the_loss_of_the_volume() {
     interrupt(&lab, "alice", &restore, "connecting the nodes");
     succeeds(&lab, "alice", &restore);
     assert_eq!(on_disk(&lab, "bob", "web", 32), wanted);
-    backup(&lab, "alice", &format!("setup web {SFTP}"));
+    backup(&lab, "alice", &format!("set web {SFTP}"));
     refused(&lab, "alice", "restore web latest --yes", "may be of an earlier volume");
 }

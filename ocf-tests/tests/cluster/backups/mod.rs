@@ -58,7 +58,7 @@ fn configured() -> Lab {
     let lab = servers();
     create_volume(&lab, "");
     scramble(&lab, "alice", 0, 4);
-    backup(&lab, "alice", &format!("setup web {SFTP}"));
+    backup(&lab, "alice", &format!("set web {SFTP}"));
     lab
 }
 
@@ -161,5 +161,5 @@ fn redundant(lab: &Lab) {
     for node in ["alice", "bob"] {
         shows(lab, node, in_sync, "3");
     }
-    shows(lab, "alice", "palisade metrics --once | grep ^palisade_device_guaranteed", "} 1");
+    shows(lab, "alice", "palisade monitor metrics --once | grep ^palisade_device_guaranteed", "} 1");
 }

@@ -19,7 +19,7 @@ fn postgresql_is_intact_in_ten_backups_with_failovers() {
     succeeds(&lab, "alice", "palisade service move db alice");
     let pgbench = |words: &str| format!("runuser -u postgres -- pgbench {CLIENT} {words} postgres");
     succeeds(&lab, "alice", &format!("cd / && {}", pgbench("-i -s 2")));
-    backup(&lab, "alice", &format!("setup db {SFTP}"));
+    backup(&lab, "alice", &format!("set db {SFTP}"));
     healthy(&lab, "alice");
     create(&lab, "alice", "db");
 

@@ -13,7 +13,9 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
         assert_eq!((&*created.state, &*stored(lab, &created.id)), ("good", wanted));
         created.read / MIB
     };
-    run("palisade drbdadm primary web && palisade scrub schedule web off && palisade scrub start web --wait");
+    run(
+        "palisade drbdadm primary web && palisade volume scrub schedule web off && palisade volume scrub start web --wait",
+    );
 
     // Neither disk has all of it, and the scrub's digests decide.
     let (written, scrubbed) = (disk("alice"), run("date +%s"));
@@ -22,7 +24,7 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
     rot(lab, "bob", "web", 2);
     is_good(create(lab, "alice", "web"), &written);
     shows(lab, "charlie", "palisade status", "backup found damage on alice, bob");
-    run("palisade scrub start web --wait");
+    run("palisade volume scrub start web --wait");
     assert!(!shell(lab, "charlie", "palisade status").out.contains("backup found"));
 
     // Only the last backup's digests know, and an empty repository needs the unchanged pieces too.
@@ -30,23 +32,28 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
     let written = disk("alice");
     assert_eq!(is_good(create(lab, "alice", "web"), &written), 2);
     rot(lab, "bob", "web", 1);
-    backup(lab, "alice", &format!("forget web {} --yes", ids(lab, "alice").join(" ")));
+    backup(lab, "alice", &format!("delete web {} --yes", ids(lab, "alice").join(" ")));
     is_good(create(lab, "alice", "web"), &written);
 
     // The administrator prefers the damaged copy, and the node that is overwritten loses its checkpoint.
-    fails(lab, "alice", "palisade scrub start web --wait", &["undecided"]);
+    fails(lab, "alice", "palisade volume scrub start web --wait", &["undecided"]);
     shows(lab, "alice", "palisade explain web", "wrong data on bob");
-    shows(lab, "alice", "palisade scrub show web", "wrong data on bob");
-    fails(lab, "alice", "palisade scrub resolve web --keep bob", &["wrong data on bob", "not confirmed"]);
+    shows(lab, "alice", "palisade volume scrub show web", "wrong data on bob");
+    fails(
+        lab,
+        "alice",
+        "palisade volume scrub resolve web --keep bob",
+        &["wrong data on bob", "not confirmed"],
+    );
     shows(lab, "alice", "palisade status", "bob: web: backup found damage on bob");
     run(
-        "palisade scrub resolve web --keep bob --yes && palisade drbdadm secondary web && palisade upgrade-engine web",
+        "palisade volume scrub resolve web --keep bob --yes && palisade drbdadm secondary web && palisade upgrade engine web",
     );
     redundant(lab);
     assert_eq!(is_good(create(lab, "alice", "web"), &disk("bob")), 1);
 
     // Nothing decides: the backup has what the application reads, and starts a scrub.
-    run("palisade drbdadm primary web && palisade scrub schedule web 7d");
+    run("palisade drbdadm primary web && palisade volume scrub schedule web 7d");
     scramble(lab, "alice", 3, 1);
     rot(lab, "bob", "web", 3);
     assert!(flawed(lab, "alice", "create web").contains("is undecided: no copy of 1 MiB (at MiB 3)"));
@@ -54,8 +61,8 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
     assert_eq!(stored(lab, "latest"), disk("alice"));
     assert!(!flawed(lab, "bob", "verify web").contains("intact"));
     assert!(summary(lab)["error"].is_string());
-    shows(lab, "alice", "palisade scrub show web", "1 MiB undecided");
-    run("palisade scrub start web --wait; palisade scrub resolve web --keep alice --yes");
+    shows(lab, "alice", "palisade volume scrub show web", "1 MiB undecided");
+    run("palisade volume scrub start web --wait; palisade volume scrub resolve web --keep alice --yes");
 
     // A single replica is proven as far as it has digests. The rest is compared when the other one returns.
     succeeds(lab, "bob", "palisade drbdadm down web");

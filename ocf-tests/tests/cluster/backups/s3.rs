@@ -17,7 +17,7 @@ fn a_schedule_keeps_backups_in_s3() {
     create_volume(&lab, "");
     scramble(&lab, "alice", 0, 32);
 
-    let setup = "setup web --repository s3:http://charlie:9000/bucket --password-file /root/password --env-file /root/s3";
+    let setup = "set web --repository s3:http://charlie:9000/bucket --password-file /root/password --env-file /root/s3";
     lab.write("alice", "/root/s3", "AWS_ACCESS_KEY_ID=palisade\nAWS_SECRET_ACCESS_KEY=mistyped\n").unwrap();
     refused(&lab, "alice", setup, "signature");
     lab.write(
@@ -35,13 +35,13 @@ fn a_schedule_keeps_backups_in_s3() {
         let created = create(&lab, other, "web");
         assert_eq!((&*created.node, created.read), (reader, MIB));
         backup(&lab, reader, "verify web");
-        backup(&lab, reader, &format!("forget web {} --yes", created.id));
+        backup(&lab, reader, &format!("delete web {} --yes", created.id));
     }
     succeeds(&lab, "alice", "palisade drbdadm secondary web");
 
-    backup(&lab, "alice", "setup web --every 1m --keep 1");
+    backup(&lab, "alice", "set web --every 1m --keep 1");
     shows(&lab, "alice", "journalctl -t palisade; ssh bob journalctl -t palisade", "deleted backup");
-    backup(&lab, "alice", "setup web --no-schedule");
+    backup(&lab, "alice", "set web --no-schedule");
     until("the end of the run", || shell(&lab, "alice", "palisade backup verify web --all").success);
     let left = ids(&lab, "alice");
     assert!(left.len() == 2 && left[0] == manual, "{left:?}");

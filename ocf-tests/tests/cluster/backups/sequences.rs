@@ -100,8 +100,8 @@ impl<'s> Sequence<'s> {
         };
         sequence.run(&new_repository(&format!("{SHARED}/repository")));
         sequence.run(&format!(
-            "palisade volume create web --size 4M --on {on} && {SHORT_TIMEOUTS} && palisade scrub schedule web off && \
-             palisade backup setup web --repository {SHARED}/repository --password-file {SHARED}/password"
+            "palisade volume create web --size 4M --on {on} && {SHORT_TIMEOUTS} && palisade volume scrub schedule web off && \
+             palisade backup set web --repository {SHARED}/repository --password-file {SHARED}/password"
         ));
         sequence.retry("palisade drbdadm primary web");
         sequence
@@ -143,11 +143,11 @@ impl<'s> Sequence<'s> {
     fn scrub(&mut self, resolves: bool) {
         self.recover();
         let kept = self.random_replica();
-        let mut is_equal = shell(self.lab, self.primary, "palisade scrub start web --wait").success;
+        let mut is_equal = shell(self.lab, self.primary, "palisade volume scrub start web --wait").success;
         println!("  scrub: equal {is_equal}");
         if !is_equal && resolves {
             println!("  keep {kept}");
-            self.run(&format!("palisade scrub resolve web --keep {kept} --yes"));
+            self.run(&format!("palisade volume scrub resolve web --keep {kept} --yes"));
             is_equal = true;
         }
         self.find_copies();
@@ -183,7 +183,7 @@ impl<'s> Sequence<'s> {
         let (all, choice) = (ids(self.lab, self.primary), self.random.usize(..));
         if let Some(id) = all.get(choice % all.len().max(1)) {
             println!("  forget {id}");
-            self.run(&format!("palisade backup forget web {id} --yes"));
+            self.run(&format!("palisade backup delete web {id} --yes"));
         }
     }
 

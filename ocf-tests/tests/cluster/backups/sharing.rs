@@ -26,7 +26,7 @@ fn prune_during_a_read(lab: &Lab) {
     shows(lab, "bob", "ls -l /proc/$(cat /tmp/pid)/fd", "/web/0000/");
     succeeds(lab, "bob", "kill -STOP $(cat /tmp/pid)");
     lab.order("link", &["bob", "--reset"]).unwrap();
-    backup(lab, "alice", &format!("forget web {old} --yes"));
+    backup(lab, "alice", &format!("delete web {old} --yes"));
     succeeds(lab, "bob", "kill -CONT $(cat /tmp/pid)");
     let output = std::io::read_to_string(verify.stdout.take().unwrap()).unwrap();
     assert!(verify.wait().unwrap().success() && output.contains("is intact"), "{output}");
@@ -62,7 +62,7 @@ fn refusals(lab: &Lab) {
     scramble(lab, "alice", 0, 8);
     refused(lab, "alice", &format!("create web {LOCAL}"), "no space left");
     run("mount -o bind,ro /srv/own/backups/snapshots /srv/own/backups/snapshots");
-    let ran = shell(lab, "alice", &format!("palisade backup forget web {id} --yes {LOCAL}"));
+    let ran = shell(lab, "alice", &format!("palisade backup delete web {id} --yes {LOCAL}"));
     assert!(!ran.success && ran.out.is_empty() && ran.err.contains("read-only"), "{ran:?}");
     run("mount -o remount,ro /srv/own");
     refused(lab, "alice", &format!("create web {LOCAL}"), "read-only");
@@ -85,7 +85,7 @@ fn refusals(lab: &Lab) {
 fn namesake(lab: &Lab) {
     succeeds(lab, "alice", "palisade volume delete web --yes");
     create_volume(lab, "");
-    backup(lab, "alice", &format!("setup web {SFTP}"));
+    backup(lab, "alice", &format!("set web {SFTP}"));
     refused(lab, "bob", "restore web latest --as copy", "this volume has no backup");
     let own = create(lab, "alice", "web").id;
     let tags = "palisade,volume=web,volume-id=other,sequence=9,time-ms=4000000000000,size=1,node=alice";

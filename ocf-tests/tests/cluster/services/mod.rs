@@ -256,7 +256,7 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
         "palisade doctor --no-ssh | grep -oE '(crm_resource|cibadmin) .*' | sh -e && crm_resource --wait",
     );
     healthy(&lab, "charlie");
-    let example = succeeds(&lab, "bob", "palisade example iscsi-tgt --resource san --ip 10.43.70.101");
+    let example = succeeds(&lab, "bob", "palisade config example iscsi-tgt --resource san --ip 10.43.70.101");
     assert!(!example.contains("scsi_id"), "{example}");
 
     on_clients("write -P 2 1M 512");

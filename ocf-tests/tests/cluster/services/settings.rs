@@ -26,7 +26,7 @@ fn assert_secret_is_kept(lab: &Lab) {
         let public = succeeds(
             lab,
             node,
-            "journalctl; cibadmin -Q; palisade history; palisade export; ps axww; cat /var/log/pacemaker/*.log",
+            "journalctl; cibadmin -Q; palisade config history; palisade config export; ps axww; cat /var/log/pacemaker/*.log",
         );
         assert!(!public.contains("sesame") && !public.contains("PRIVATE KEY"), "{node}");
     }
@@ -94,15 +94,15 @@ fn a_database_keeps_its_settings_through_a_recovery_and_on_a_new_node() {
     succeeds(
         &lab,
         "charlie",
-        "palisade export | sed s/10.9.0.0/10.8.0.0/ > /root/all.toml && palisade apply /root/all.toml",
+        "palisade config export | sed s/10.9.0.0/10.8.0.0/ > /root/all.toml && palisade config apply /root/all.toml",
     );
-    succeeds(&lab, "charlie", "palisade export | cmp - /root/all.toml");
+    succeeds(&lab, "charlie", "palisade config export | cmp - /root/all.toml");
     let repository = "--repository /srv/repository --password-file /root/secret";
     succeeds(
         &lab,
         "alice",
         &format!(
-            "(umask 077; echo word > /root/secret); palisade backup setup db {repository} --on alice && palisade backup create db"
+            "(umask 077; echo word > /root/secret); palisade backup set db {repository} --on alice && palisade backup create db"
         ),
     );
     succeeds(
@@ -221,7 +221,7 @@ fn a_container_keeps_its_data_and_survives_a_bad_image() {
     succeeds(
         &lab,
         "alice",
-        "palisade export > /root/all.toml && palisade service delete web && palisade apply /root/all.toml",
+        "palisade config export > /root/all.toml && palisade service delete web && palisade config apply /root/all.toml",
     );
     succeeds(
         &lab,

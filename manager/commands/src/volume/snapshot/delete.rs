@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow, bail};
 use palisade_node::snapshot::{Change, Task};
+use palisade_remote::operation::Holder;
 use palisade_remote::view::{View, report_pending};
 use palisade_remote::{catalog, dry_run};
 use palisade_ui::{Errors, outln};
@@ -35,7 +36,8 @@ pub fn run(args: &Args) -> Result<()> {
     if !args.yes && !confirmed(&question, label, &[name]) {
         bail!("aborted; nothing was removed");
     }
-    let view = View::lock(name, &[], &format!("snapshots delete {name} {label}"))?;
+    let command = format!("snapshots delete {name} {label}");
+    let view = View::lock_as(name, &[], &Holder::new(&command).of(&[name]))?;
     view.check_may_destroy()?;
     if let Some(restore) = view.restore().filter(|restore| restore.is_from(name, label)) {
         return Err(restore.refusal());
@@ -44,7 +46,9 @@ pub fn run(args: &Args) -> Result<()> {
     let is_gone = lists
         .iter()
         .all(|(_, list)| list.as_ref().is_ok_and(|all| all.iter().all(|one| one.label != *label)));
-    if is_gone && catalog::was_last(&format!("volume snapshots delete {name} {label}"), name) {
+    // The second is how release 0.3.0 recorded it.
+    if is_gone && (catalog::was_last(&command, name) || catalog::was_last(&format!("volume {command}"), name))
+    {
         outln!("{name}: snapshot '{label}' is already deleted");
         return Ok(());
     }

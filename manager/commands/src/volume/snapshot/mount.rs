@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use palisade_node::snapshot::Task;
 use palisade_remote::nodes::Nodes;
-use palisade_remote::view::lock_holder;
+use palisade_remote::operation::Holder;
 use palisade_ui::outln;
 use palisade_volume::config::load_layout;
 
@@ -49,7 +49,9 @@ pub fn unmount(Named { name, label }: &Named) -> Result<()> {
 pub(super) fn request<T: serde::de::DeserializeOwned>(name: &str, task: Task) -> Result<T> {
     load_layout(name)?;
     let host = palisade_os::hostname();
-    let nodes =
-        Nodes::connect(&BTreeSet::from([host.clone()]), &lock_holder(&format!("snapshots {name}"), name))?;
+    let nodes = Nodes::connect(
+        &BTreeSet::from([host.clone()]),
+        &Holder::new(&format!("snapshots {name}")).of(&[name]),
+    )?;
     nodes.get(&host)?.request(&task.into())
 }

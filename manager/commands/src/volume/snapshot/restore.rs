@@ -2,7 +2,8 @@
 
 use anyhow::{Result, ensure};
 use palisade_remote::attempt;
-use palisade_remote::view::{View, find_layout, lock_holder};
+use palisade_remote::operation::Holder;
+use palisade_remote::view::{View, find_layout};
 use palisade_volume::guard::restore::Kind;
 
 use super::known::Known;
@@ -41,7 +42,8 @@ pub fn run(args: &Args) -> Result<()> {
         return as_new(args, &request, new);
     }
     let known = Known::before_prompt(&args.snapshot, args.options.yes)?;
-    let view = restore::confirm(&request, name, &lock_holder(&format!("snapshots restore {name}"), name))?;
+    let view =
+        restore::confirm(&request, name, &Holder::new(&format!("snapshots restore {name}")).of(&[name]))?;
     if args.options.abandon {
         return restore::abandon(&request, &view);
     }
@@ -60,7 +62,7 @@ fn as_new(args: &Args, request: &Request<'_>, new: &str) -> Result<()> {
     let view = View::lock_as(
         name,
         &more,
-        &lock_holder(&format!("snapshots restore {name} --as {new}"), name).of(&[name, new]),
+        &Holder::new(&format!("snapshots restore {name} --as {new}")).of(&[name, new]),
     )?;
     let source = source::choose(&view, copies(&view, label)?, args.from.as_deref(), |host| {
         ensure!(hosts.contains(host), "it is no node of '{new}'; add it to --on");

@@ -15,7 +15,8 @@ use palisade_node::{schedule, tool};
 use palisade_os::clock::unix_millis;
 use palisade_os::file;
 use palisade_remote::dry_run;
-use palisade_remote::view::{View, lock_holder, report_pending};
+use palisade_remote::operation::Holder;
+use palisade_remote::view::{View, report_pending};
 use palisade_ui::{Errors, outln};
 
 use super::take::{self, take};
@@ -70,8 +71,12 @@ fn prune(schedule: &Schedule, view: &View) {
 
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
-    let view =
-        View::lock_via(name, &args.via, &[], &lock_holder(&format!("snapshots schedule {name}"), name))?;
+    let view = View::lock_via(
+        name,
+        &args.via,
+        &[],
+        &Holder::new(&format!("snapshots schedule {name}")).of(&[name]),
+    )?;
     let mut schedule = of_view(&view);
     if let Some(rules) = args.options.rules(schedule.as_ref().map(|old| &old.rules))? {
         let new = Schedule { volume: name.clone(), rules };
@@ -143,7 +148,7 @@ fn run_one(schedule: &Schedule) -> Result<()> {
         return Ok(());
     }
     if schedule.is_due(local::list(name)?.1.iter()) {
-        let view = View::lock_to_read(name, &lock_holder("snapshots run", name))?;
+        let view = View::lock_to_read(name, &Holder::new("snapshots run").of(&[name]))?;
         // Taking the locks has delivered what this node missed while it was down.
         if let Some(schedule) = read(name)?
             && take_if_due(&schedule, &view)?

@@ -5,7 +5,8 @@ use palisade_control::DiskState;
 use palisade_node::message::Task;
 use palisade_os::clock::unix_millis;
 use palisade_remote::dry_run;
-use palisade_remote::view::{View, lock_holder};
+use palisade_remote::operation::Holder;
+use palisade_remote::view::View;
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::layout::check_name;
 use palisade_volume::storage::snapshots::Tag;
@@ -29,7 +30,11 @@ pub fn run(args: &Args) -> Result<()> {
     let now = || jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string();
     let label = args.label.clone().unwrap_or_else(now);
     check_name(&label)?;
-    take(&View::lock_to_read(name, &lock_holder(&format!("snapshot {name}"), name))?, &label, None)
+    take(
+        &View::lock_to_read(name, &Holder::new(&format!("snapshots create {name}")).of(&[name]))?,
+        &label,
+        None,
+    )
 }
 
 /// Fails unless the replicas can get a snapshot with this label.
