@@ -12,7 +12,7 @@ use palisade_node::overview;
 use palisade_node::upgrade::{self as local, Engine, Facts};
 use palisade_os::{Deadline, file};
 use palisade_remote::enrol::Parties;
-use palisade_remote::nodes::{Node, Nodes, is_unsupported};
+use palisade_remote::nodes::{Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::{attempt, catalog, departed, discover, leftovers};
 use palisade_ui::{Errors, notice, outln};
@@ -34,16 +34,13 @@ pub fn run(is_dry_run: bool) -> Result<()> {
     let mut reasons = Errors::default();
     let mut all: Vec<(String, Facts)> = Vec::new();
     for (node, facts) in nodes.results::<Facts>(&Task::Upgrade(local::Task::Inspect)) {
-        let hint = || {
-            anyhow!(
-                "{node}: has another version than this node ({}); install the same one",
-                palisade_os::version!()
-            )
-        };
         match facts {
             Ok(facts) if facts.version == palisade_os::version!() => all.push((node, facts)),
-            Err(why) if !is_unsupported(&why) => reasons.push(why),
-            _ => reasons.push(hint()),
+            Ok(_) => reasons.push(anyhow!(
+                "{node}: has another version than this node ({}); install the same one",
+                palisade_os::version!()
+            )),
+            Err(why) => reasons.push(why),
         }
     }
     reasons.check()?;

@@ -99,7 +99,7 @@ pub enum Task {
         /// Its name.
         name: String,
     },
-    /// Forgets a node that has left. Only the released version sends this. Answer: `()`.
+    /// Forgets a node that has left. Answer: `()`.
     ForgetPeer {
         /// The volume.
         name: String,
@@ -206,8 +206,6 @@ pub enum Task {
         name: String,
         /// What its name ends with.
         label: String,
-        /// The released version sends none.
-        #[serde(default)]
         tag: Option<Tag>,
     },
     /// A step of `palisade snapshots`.
@@ -418,8 +416,7 @@ pub struct DiskRequest {
 /// What a node tells of itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Facts {
-    /// False for version 0.2, which would add an asynchronous replica as an ordinary one.
-    #[serde(default)]
+    /// Always true. Release 0.3.0 adds no asynchronous replica otherwise.
     pub supports_async: bool,
     /// `uname -n`.
     pub host: String,
@@ -596,7 +593,7 @@ impl IntentRecord {
     }
 }
 
-/// The version that nodes must share to create a volume or a cluster together. Release 0.2.0 reports 0.1.0 and refuses any
+/// The version that nodes must share to create a volume or a cluster together. Release 0.3.0 reports 0.1.0 and refuses any
 /// other, so this changes only when such a node can no longer take part.
 pub const COMPATIBLE_VERSION: &str = "0.1.0";
 

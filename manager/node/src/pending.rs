@@ -32,8 +32,6 @@ const APPLIED_MAX: usize = 4096;
 pub enum Task {
     /// Answer: a [`Listing`].
     Survey,
-    /// From release 0.2.0. Answer: the changes that it can deliver.
-    List,
     /// Stores a change of release 0.2.0, or removes it if no node lacks it.
     Store(Box<Pending>),
     /// Answer: what the administrator should know, if anything.
@@ -56,17 +54,6 @@ pub fn execute(task: Task) -> Result<Value> {
             // If it does not start, the other nodes have the changes too, and 'palisade status' warns.
             let _ = manager::is_set_up().then(manager::start);
             return Ok(serde_json::to_value(listing())?);
-        }
-        Task::List => {
-            let mut changes = all();
-            changes.retain(|one| {
-                one.rival.is_none()
-                    && !matches!(
-                        one.action,
-                        Action::CopyBackups { .. } | Action::DeleteDisk(_) | Action::Unknown { .. }
-                    )
-            });
-            return Ok(serde_json::to_value(changes)?);
         }
         Task::Generations(volume) => return Ok(generations::read(&volume)?.into()),
         Task::Identity(volume) => return Ok(leftover::identity(&volume).into()),

@@ -132,30 +132,22 @@ pub struct Service {
     pub unit: Option<String>,
     /// For the kind `kvm`: the file with libvirt's definition.
     pub guest: Option<PathBuf>,
-    // Earlier releases refuse the following keys, so they are sent only if they are set.
     /// For the kind `podman`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// For the kind `podman`: where the container sees its data.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
     /// The networks of its clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<String>,
     /// The server's certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_cert: Option<PathBuf>,
     /// The private key of that certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_key: Option<PathBuf>,
     /// The authority of an NBD export's certificates.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_ca: Option<PathBuf>,
     /// For the kind `iscsi-tgt`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub chap_password_file: Option<PathBuf>,
     /// The environment of a container.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub env_file: Option<PathBuf>,
 }
 

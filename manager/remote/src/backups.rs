@@ -21,8 +21,6 @@ pub struct Survey {
     /// The node on which a backup is running.
     pub running: Option<String>,
     pub ids: Ids,
-    /// The nodes with an earlier release.
-    pub outdated: BTreeSet<String>,
 }
 
 impl Survey {
@@ -34,15 +32,12 @@ impl Survey {
         // A damaged file must not block the command that replaces it.
         reasons.warn();
         let running = states.iter().find(|(_, state)| state.is_running).map(|(node, _)| node.clone());
-        let ids = states.iter().flat_map(|(_, state)| state.ids.iter().flatten()).cloned().collect();
-        let outdated =
-            states.iter().filter(|(_, state)| state.ids.is_none()).map(|(node, _)| node.clone()).collect();
+        let ids = states.iter().flat_map(|(_, state)| &state.ids).cloned().collect();
         let stored = states.into_iter().filter_map(|(_, state)| state.settings);
         Self {
             stored: stored.reduce(|(settings, record), (_, other)| (settings, record.merge(other))),
             running,
             ids,
-            outdated,
         }
     }
 }

@@ -11,7 +11,7 @@ use palisade_node::message::{Facts, Task};
 use palisade_ui::Errors;
 use palisade_volume::config::is_local;
 
-use crate::nodes::{Node, Nodes, is_unsupported};
+use crate::nodes::{Node, Nodes};
 
 pub const REASON: &str = "has left this cluster. If it has replaced these servers, stop their services at once; see 'If most servers are lost' in nodes-reference.md";
 
@@ -66,12 +66,10 @@ fn own_cluster() -> Option<Membership> {
 
 fn place(node: &Node, own: Option<&Membership>) -> Result<Place> {
     let Some(own) = own.filter(|_| !is_local(&node.name)) else { return Ok(Place::Here) };
-    Ok(match node.request::<Option<Membership>>(&Task::Membership) {
+    Ok(match node.request::<Option<Membership>>(&Task::Membership)? {
         // While a new key is being copied, the nodes still list each other.
-        Ok(Some(theirs)) if theirs.is_same(own) || theirs.has(&palisade_os::hostname()) => Place::Here,
-        Ok(Some(_)) => Place::Elsewhere,
-        Ok(None) => Place::Nowhere,
-        Err(why) if is_unsupported(&why) => Place::Here,
-        Err(why) => return Err(why),
+        Some(theirs) if theirs.is_same(own) || theirs.has(&palisade_os::hostname()) => Place::Here,
+        Some(_) => Place::Elsewhere,
+        None => Place::Nowhere,
     })
 }

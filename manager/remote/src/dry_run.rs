@@ -86,7 +86,6 @@ fn is_harmless(task: &Task) -> bool {
         )
         | Task::Pending(
             pending::Task::Survey
-            | pending::Task::List
             | pending::Task::Generations(_)
             | pending::Task::Identity(_)
             | pending::Task::Deletions(_),

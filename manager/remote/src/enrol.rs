@@ -17,7 +17,7 @@ use palisade_volume::config::is_local;
 use palisade_volume::config::layout::Layout;
 
 use crate::catalog;
-use crate::nodes::{Node, Nodes, is_unsupported};
+use crate::nodes::{Node, Nodes};
 
 /// For a token that is used at once.
 pub const TOKEN_SECONDS: u32 = 300;
@@ -62,7 +62,6 @@ pub type Candidates = Vec<(Node, Result<Candidate>)>;
 /// Starts the managers.
 pub fn candidates(nodes: &Nodes) -> Candidates {
     let answers = nodes.sessions.iter().cloned().zip(nodes.results::<Option<Candidate>>(&Task::Candidate));
-    let answers = answers.filter(|(_, (_, answer))| !answer.as_ref().is_err_and(is_unsupported));
     answers.filter_map(|(node, (_, answer))| Some((node, answer.transpose()?))).collect()
 }
 

@@ -164,11 +164,6 @@ fn parse_answer<T: DeserializeOwned>(line: &str) -> Option<Result<serde_json::Re
     }
 }
 
-/// Whether a task has failed because the node runs an earlier release.
-pub fn is_unsupported(error: &anyhow::Error) -> bool {
-    error.to_string().contains("cannot parse the request")
-}
-
 impl Drop for Session {
     fn drop(&mut self) {
         // Its end ends the session on the other side.
@@ -245,7 +240,6 @@ impl Nodes {
     /// Lets other commands run during long `work`, unless they are about these volumes.
     pub fn reserving<T>(&self, volumes: BTreeSet<String>, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let all = self.all();
-        // A node of release 0.2.0 keeps its lock.
         let released = all.survey::<()>(&Task::Reserve(volumes), &mut Errors::default());
         // Cancelled work is rolled back, which needs the locks too.
         let result = match work() {

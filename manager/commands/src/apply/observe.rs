@@ -15,7 +15,7 @@ use palisade_plan::definition::{Definition, Volume};
 use palisade_plan::observed::{Found, Observed, Resource, Work};
 use palisade_plan::units::Delay;
 use palisade_remote::catalog;
-use palisade_remote::nodes::{Node, Nodes, is_unsupported};
+use palisade_remote::nodes::{Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pending::delivery;
 use palisade_ui::Errors;
@@ -80,7 +80,6 @@ fn ask(hosts: &BTreeSet<String>, command: &str, is_needed: &impl Fn(&str) -> boo
         .collect();
     ensure!(missing.is_empty(), missing.and(anyhow!("this command needs all nodes that it is about")));
     let answers = nodes.results::<Description>(&Task::Describe(None)).into_iter().map(|(node, answer)| {
-        ensure!(!answer.as_ref().is_err_and(is_unsupported), "{node}: its Palisade is too old; upgrade it");
         let answer = answer?;
         ensure!(answer.host == node, "{node}: its host name is '{}' (uname -n); use that name", answer.host);
         Ok((node, answer))

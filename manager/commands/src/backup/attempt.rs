@@ -154,19 +154,16 @@ impl Attempt<'_> {
     /// Takes the moment.
     fn begin(&self, order: &Order) -> Result<Witnesses<'_>> {
         let (view, name, readers) = (self.view, self.view.name(), self.readers()?);
-        let Survey { stored, ids, outdated, .. } = self.survey;
+        let Survey { stored, ids, .. } = self.survey;
         let scratch = stored.as_ref().and_then(|(settings, _)| settings.scratch.clone());
-        let mut reasons: Errors = outdated
-            .iter()
-            .map(|node| anyhow!("{node}: its Palisade is too old to compare a backup; upgrade it"))
-            .collect();
+        let mut reasons = Errors::default();
         let identify = Task::Identify { name: name.to_owned(), ids: ids | &[order.volume_id.clone()].into() };
-        let current = view.replicas().only(|host| !outdated.contains(host));
-        current.survey::<()>(&identify.into(), &mut reasons);
+        let replicas = view.replicas();
+        replicas.survey::<()>(&identify.into(), &mut reasons);
         let (begun, resumed) = moment::hold(view, "backup", |held| {
             let moment = Moment::try_from(unix_time().as_nanos()).context("the clock is wrong")?;
             let task = Task::CreateView { name: name.to_owned(), moment, scratch };
-            Ok((held.bytes, current.only(|host| held.has(host)).survey::<()>(&task.into(), &mut reasons)))
+            Ok((held.bytes, replicas.only(|host| held.has(host)).survey::<()>(&task.into(), &mut reasons)))
         });
         let (bytes, begun) = begun.and_then(|begun| resumed.map(|()| begun))?;
         // A replica that has no view keeps its older checkpoint.

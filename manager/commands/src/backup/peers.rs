@@ -55,11 +55,7 @@ impl Peers {
         let success = records.fold(empty, Record::merge).success;
         let mut ids = identity::read(name);
         ids.extend(
-            states
-                .into_iter()
-                .filter(|(node, _)| own.contains(node))
-                .filter_map(|(_, state)| state.ids)
-                .flatten(),
+            states.into_iter().filter(|(node, _)| own.contains(node)).flat_map(|(_, state)| state.ids),
         );
         let mut owner = Owner::new(name, repository, ids);
         owner.recorded = success.as_ref().and_then(|success| success.time);

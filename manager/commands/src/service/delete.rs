@@ -14,7 +14,7 @@ use palisade_node::service::{self as local, Intent, settings};
 use palisade_node::{inventory, state};
 use palisade_os::Deadline;
 use palisade_remote::enrol::Parties;
-use palisade_remote::nodes::{self, Absent, Node, Nodes, is_unsupported};
+use palisade_remote::nodes::{self, Absent, Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
 use palisade_remote::service::Control;
@@ -237,14 +237,7 @@ fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
 
 pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {
     check_unused(nodes, name)?;
-    let removed = nodes.results::<()>(&Task::Service(local::Task::PruneFiles(name.to_owned(), Vec::new())));
-    // An earlier release has no such files.
-    removed
-        .into_iter()
-        .filter_map(|(_, result)| result.err())
-        .filter(|why| !is_unsupported(why))
-        .collect::<Errors>()
-        .check()?;
+    everywhere(nodes, local::Task::PruneFiles(name.to_owned(), Vec::new()))?;
     let edit = palisade_remote::leftovers::destruction(nodes, name, None);
     nodes
         .chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true })

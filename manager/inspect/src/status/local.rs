@@ -83,7 +83,7 @@ pub struct Resource {
     /// It is not served until a restore or a merge has finished.
     #[serde(default, rename = "is_restoring", skip_serializing_if = "std::ops::Not::not")]
     pub is_half_written: bool,
-    /// What all replicas must have alike. Release 0.2.0 and diskless nodes report none.
+    /// What all replicas must have alike. Diskless nodes report none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedules: Option<schedules::Stored>,
     /// Of its file, unless that was written by hand.

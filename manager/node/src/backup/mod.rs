@@ -162,8 +162,7 @@ pub struct State {
     pub settings: Option<(Settings, Record)>,
     /// The node is reading the volume for a backup.
     pub is_running: bool,
-    /// `None` from an earlier release, which cannot compare its view.
-    pub ids: Option<Ids>,
+    pub ids: Ids,
 }
 
 /// Data in a task or an answer.
@@ -205,11 +204,7 @@ impl Held {
             Task::Inspect { name } => {
                 let settings =
                     settings::read(&name)?.map(|settings| (settings.clone(), record::read(&settings)));
-                to_value(State {
-                    settings,
-                    is_running: job::is_running(&name),
-                    ids: Some(identity::read(&name)),
-                })
+                to_value(State { settings, is_running: job::is_running(&name), ids: identity::read(&name) })
             }
             Task::Open { repository, may_create } => {
                 let id = restic::open(&repository, may_create)?;

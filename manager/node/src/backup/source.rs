@@ -92,7 +92,7 @@ impl Source {
             .context("cannot read the changed blocks")
     }
 
-    /// What the last scrub has recorded for each piece. An engine of an earlier release reports nothing.
+    /// What the last scrub has recorded for each piece.
     pub fn scrub_records(&self, pieces: Range<u64>) -> Result<Vec<Record>> {
         let per_piece = self.pieces.piece_bytes / SCRUB_CHUNK;
         let [first, end] = [pieces.start, pieces.end]

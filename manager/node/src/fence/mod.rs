@@ -164,7 +164,7 @@ fn enforce_in(resource: &str, view: Option<&HostView>, spares_copies: bool) -> R
             && !bundled_status(resource, TIMEOUT)?.is_some_and(|now| declines(&now, peer.peer_node_id))
         {
             call(disconnect)?;
-            bail!("the running engine is too old to enforce a fence");
+            bail!("the running engine does not enforce the fence");
         }
     }
     Ok(())
@@ -218,7 +218,6 @@ fn evidence(node: &str, view: &HostView) -> Vec<Evidence> {
                     connected.any(|one| u32::try_from(one.peer_node_id) == Ok(peer.node_id))
                 },
             ),
-            is_engine_too_old: device.is_some_and(|device| device.guarantee.is_none()),
         })
     };
     view.volumes.iter().filter_map(of).collect()

@@ -29,9 +29,6 @@ pub struct Evidence {
     pub record: Option<RosterRecord>,
     /// Its engine runs without a roster, has quorum, and has an UpToDate disk.
     pub is_promotable_without_roster: bool,
-    /// Its engine was started before an upgrade, and knows neither rosters nor fences.
-    #[serde(default)]
-    pub is_engine_too_old: bool,
     /// It still gives that node a vote, and could not take over itself.
     #[serde(default)]
     pub is_connected_without_copy: bool,
@@ -64,20 +61,17 @@ pub fn objections<'e>(
     reports.for_each(|one| volumes.entry((&one.resource, one.volume)).or_default().push(one));
     let objection = |((resource, _), mut reports): ((&String, u16), Vec<&Evidence>)| {
         let size = reports.iter().map(|one| one.majority_of).max().flatten();
-        let has_old_engine = reports.iter().any(|one| one.is_engine_too_old);
-        if claim == Claim::OneWriter && size.is_some() && !has_old_engine && has_roster(&reports) {
+        if claim == Claim::OneWriter && size.is_some() && has_roster(&reports) {
             return None;
         }
-        reports.retain(|one| !one.is_engine_too_old && (one.enforces || !now));
+        reports.retain(|one| one.enforces || !now);
         if could_elect(&reports) || is_at_another_site(&reports) {
             return None;
         }
         let Some(size) = size else { return Some(unsuitable(resource)) };
         if reports.len() * 2 <= size {
-            let cause =
-                if has_old_engine { ": a running engine is too old; run 'palisade upgrade'" } else { "" };
             return Some(anyhow!(
-                "only {} of the {size} nodes of '{resource}' can fence {node}{cause}",
+                "only {} of the {size} nodes of '{resource}' can fence {node}",
                 reports.len()
             ));
         }
@@ -134,7 +128,6 @@ mod tests {
             enforces: true,
             record,
             is_promotable_without_roster: false,
-            is_engine_too_old: false,
             is_connected_without_copy: false,
         }
     }
@@ -182,13 +175,6 @@ mod tests {
         let reports =
             [report(1, Some((0, 0b11))), Evidence { enforces: false, ..report(2, Some((0, 0b11))) }];
         assert_eq!((verdict(&reports, false).is_empty(), verdict(&reports, true).is_empty()), (true, false));
-    }
-
-    #[test]
-    fn an_old_engine_fails_the_fence_before_anything_is_changed() {
-        let promotable = Evidence { is_promotable_without_roster: true, ..report(1, None) };
-        let old = Evidence { is_engine_too_old: true, enforces: false, ..report(2, None) };
-        assert!(verdict(&[promotable, old], false).contains("too old; run 'palisade upgrade'"));
     }
 
     #[test]

@@ -33,8 +33,7 @@ pub struct Preparation {
     /// The directory of PostgreSQL's programs.
     pub postgresql: Option<String>,
     pub address: Option<Address>,
-    /// False for earlier releases, which accept only an empty answer.
-    #[serde(default)]
+    /// Always true. Release 0.3.0 returns no remark otherwise.
     pub wants_remark: bool,
     /// The files with these IDs are given to the user of the service.
     #[serde(default)]
@@ -70,7 +69,7 @@ pub fn prepare(preparation: &Preparation) -> Result<Option<String>> {
         }
         fill(&root, preparation)?;
         let remark = admit_clients(&root, preparation)?;
-        selinux::label_data(&root, &preparation.kind).map(|()| remark.filter(|_| preparation.wants_remark))
+        selinux::label_data(&root, &preparation.kind).map(|()| remark)
     };
     let done = work();
     let released = release(name).and_then(|()| tool::demote(name));

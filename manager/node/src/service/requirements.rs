@@ -71,11 +71,9 @@ pub struct Findings {
     pub release: Option<String>,
     /// The prefix length of the network that has the address.
     pub prefix: Option<u8>,
-    /// It has `ocf:palisade:iSCSITarget`. Release 0.2 neither has it nor reports that as a problem.
-    #[serde(default)]
+    /// It has `ocf:palisade:iSCSITarget`. Only release 0.3.0 checks this.
     pub has_target_agent: bool,
-    /// It has all of [`native::AGENTS`].
-    #[serde(default)]
+    /// It has all of [`native::AGENTS`]. Only release 0.3.0 checks this.
     pub has_native_agents: bool,
     /// The service is a database that runs here, and has no space for the files that it creates at its start.
     #[serde(default)]
@@ -104,14 +102,9 @@ impl Findings {
         Ok(())
     }
 
-    /// The problems of a node, including the agents that its release does not know of.
-    pub fn errors(&self, node: &str, question: &Question) -> Errors {
-        let lacks_agents = question.is_native && !self.has_native_agents
-            || question.kind == Kind::Tgt && !self.has_target_agent;
-        let is_reported = self.problems.iter().any(|why| why.contains(OWN_AGENTS));
-        let unreported = (lacks_agents && !is_reported)
-            .then(|| format!("missing resource agents in {OWN_AGENTS}; upgrade Palisade there"));
-        self.problems.iter().chain(&unreported).map(|why| anyhow!("{node}: {why}")).collect()
+    /// The problems of a node.
+    pub fn errors(&self, node: &str) -> Errors {
+        self.problems.iter().map(|why| anyhow!("{node}: {why}")).collect()
     }
 }
 
@@ -271,6 +264,7 @@ fn missing_agents(Question { kind, filesystem, address, is_native, settings, .. 
     let (mut own, packaged): (Vec<_>, Vec<_>) =
         needed.partition(|agent| *is_native && native::AGENTS.contains(agent));
     own.extend((!settings.is_empty()).then_some(cib::ACCESS_AGENT));
+    own.extend((*kind == Kind::Tgt).then_some("iSCSITarget"));
     if *is_native {
         own.extend(address.map(|_| "link"));
         own.extend(matches!(kind, Kind::Unit(_)).then_some("systemd"));

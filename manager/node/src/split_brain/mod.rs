@@ -105,7 +105,7 @@ pub fn runs(name: &str, peer: i32, volume: u16, max: usize) -> Result<(Vec<Run>,
         let Reply::Ok { payload: Payload::Differences(Differences { runs: more, next: further }), .. } =
             answer
         else {
-            bail!("the engine of '{name}' is too old for this command; run 'palisade upgrade engine'");
+            bail!("the engine of '{name}' does not report the differences; see its log");
         };
         runs.extend(more);
         next = further;

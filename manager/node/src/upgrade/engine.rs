@@ -69,7 +69,7 @@ fn await_peers(resource: &str, wanted: usize) -> bool {
 pub fn check_restart(resource: &str) -> anyhow::Result<()> {
     Settings::load()?;
     let Some(status) = connect(resource)?.status(QUERY_TIMEOUT)? else { return Ok(()) };
-    // The engines of release 0.2 neither pass a pause on, nor check the names of their disks.
+    // An engine that refuses a live upgrade for these reasons would be restarted instead.
     ensure!(!status.suspended_user, "its I/O is suspended; run 'palisade drbdadm resume-io' first");
     let mut resyncs = status.connections.iter().flat_map(|peer| &peer.peer_devices);
     ensure!(

@@ -5,19 +5,13 @@ use palisade_node::degraded::{Join, joins};
 use palisade_node::listing::{Listing, combine};
 use palisade_node::message::Task;
 use palisade_node::pending::Task as Step;
+use palisade_ui::Errors;
 
-use crate::nodes::{Nodes, is_unsupported};
+use crate::nodes::Nodes;
 
 /// Asks the nodes. One that fails is left out.
 pub fn listings(nodes: &Nodes) -> Vec<(String, Listing)> {
-    let of = |(name, answer): (String, anyhow::Result<Listing>)| match answer {
-        Err(why) if is_unsupported(&why) => {
-            let files = nodes.get(&name).ok()?.request(&Task::Pending(Step::List)).ok()?;
-            Some((name, Listing { files, ..Listing::default() }))
-        }
-        answer => Some((name, answer.ok()?)),
-    };
-    nodes.results(&Task::Pending(Step::Survey)).into_iter().filter_map(of).collect()
+    nodes.survey(&Task::Pending(Step::Survey), &mut Errors::default())
 }
 
 /// The changes that these nodes know, oldest first.

@@ -97,7 +97,7 @@ impl<'v> ServiceNodes<'v> {
         let ask =
             |node: &Node| node.request::<Findings>(&Task::Service(local::Task::Inspect(question.clone())));
         let (model, new) = (ask(self.model)?, ask(self.view.nodes.get(host)?)?);
-        let mut reasons = new.errors(host, &question);
+        let mut reasons = new.errors(host);
         reasons.extend(requirements::mismatches(&question.kind, (&self.model.name, &model), (host, &new)));
         reasons.check()
     }

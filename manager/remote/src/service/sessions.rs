@@ -14,7 +14,7 @@ use palisade_pacemaker::cib::Cib;
 use palisade_ui::{Errors, notice};
 
 use crate::departed;
-use crate::nodes::{Node, Nodes, is_unsupported};
+use crate::nodes::{Node, Nodes};
 use crate::operation::Holder;
 use crate::pacemaker::Pacemaker;
 
@@ -27,7 +27,7 @@ pub fn everywhere(nodes: &Nodes, task: local::Task) -> Result<()> {
     nodes.chosen::<()>(|_| true, &Task::Service(task)).map(drop)
 }
 
-/// Locks all nodes of a service, and then reads it. Fails if one has an earlier release, which would misread the result.
+/// Locks all nodes of a service, and then reads it.
 pub fn lock(pacemaker: Pacemaker<'_>, command: &str, name: &str) -> Result<(Nodes, Cib, Service)> {
     let members = Service::find(&pacemaker.cib()?, name)?.nodes.into_iter().collect();
     let nodes = Nodes::connect(&members, &Holder::new(&format!("service {command} {name}")).of(&[name]))
@@ -35,20 +35,13 @@ pub fn lock(pacemaker: Pacemaker<'_>, command: &str, name: &str) -> Result<(Node
             Errors::from(why).and(anyhow!("nothing was changed; this command needs all nodes of '{name}'"))
         })?;
     departed::refuse(&departed::from_service(&nodes, name, &Vec::from_iter(members))?)?;
-    read_files(&nodes, name)?;
     let cib = pacemaker.cib()?;
     Service::find(&cib, name).map(|service| (nodes, cib, service))
 }
 
-/// The files of a service on each node. Fails for a node whose release would ignore settings.
+/// The files of a service on each node.
 pub fn read_files(nodes: &Nodes, name: &str) -> Result<Vec<(String, Files)>> {
-    let results = nodes.results(&Task::Service(local::Task::ReadFiles(name.to_owned())));
-    Errors::try_collect(results.into_iter().map(|(node, result)| match result {
-        Err(why) if is_unsupported(&why) => {
-            Err(anyhow!("{node}: runs an earlier release; upgrade Palisade there"))
-        }
-        result => Ok((node, result?)),
-    }))
+    nodes.chosen(|_| true, &Task::Service(local::Task::ReadFiles(name.to_owned())))
 }
 
 /// Fails for all that the replicas among these nodes lack to run the service.
@@ -59,7 +52,7 @@ pub fn check_ready(nodes: &Nodes, service: &Service, question: &Question) -> Res
     let (first, own) = answers.first().context("the service has no replica")?;
     let mut reasons = Errors::default();
     for (node, theirs) in &answers {
-        reasons.extend(theirs.errors(node, question));
+        reasons.extend(theirs.errors(node));
         reasons.extend(requirements::mismatches(&question.kind, (first, own), (node, theirs)));
     }
     reasons.check()
@@ -96,7 +89,7 @@ fn check_start(question: &Question, from: &str, to: &str) -> Result<Option<Strin
     }
     let of = |name: &str| answers.iter().find(|(node, _)| node == name).map(|(_, found)| found);
     // What the active node lacks is a reason to leave it.
-    let mut reasons = of(to).map_or_default(|theirs| theirs.errors(to, question));
+    let mut reasons = of(to).map_or_default(|theirs| theirs.errors(to));
     if let (Some(own), Some(theirs)) = (of(from), of(to)) {
         reasons.extend(requirements::mismatches(&question.kind, (from, own), (to, theirs)));
     }

@@ -28,7 +28,7 @@ use palisade_remote::leftovers;
 use palisade_remote::nodes::{self, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pacemaker::Pacemaker;
-use palisade_remote::service::sessions::{self, corosync_ms, read_files};
+use palisade_remote::service::sessions::{self, corosync_ms};
 use palisade_remote::view::{self, find_layout};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::layout::check_name;
@@ -115,11 +115,8 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     }
     let mut findings = Findings::default();
     if !is_loaded {
-        if !question.settings.is_empty() || matches!(question.kind, Kind::Container(_)) {
-            read_files(&nodes, name)?;
-        }
         reasons.ok(check_neighbours(&cib, &question, &replicas));
-        findings = inspect_replicas(&nodes, args, &mut question, &replicas, &mut reasons);
+        findings = inspect_replicas(&nodes, &question, &replicas, &mut reasons);
         question.address =
             question.address.map(|address| Address { prefix: findings.prefix.or(address.prefix), ..address });
     }
@@ -436,25 +433,14 @@ fn check_neighbours(cib: &Cib, question: &Question, replicas: &[String]) -> Resu
 /// Returns what the replicas have in common, and chooses the agents.
 fn inspect_replicas(
     nodes: &Nodes,
-    args: &Args,
-    question: &mut Question,
+    question: &Question,
     replicas: &[String],
     reasons: &mut Errors,
 ) -> Findings {
     let is_replica = |node: &str| replicas.iter().any(|replica| replica == node);
-    let ask = |question: &Question| {
-        nodes.chosen::<Findings>(is_replica, &Task::Service(local::Task::Inspect(question.clone())))
-    };
-    let mut answers = reasons.ok(ask(question)).unwrap_or_default();
-    if question.is_native
-        && args.agents.is_none()
-        && let Some((node, _)) = answers.iter().find(|(_, found)| !found.has_native_agents)
-    {
-        notice(&format!("{node} lacks Palisade's own agents, so the service gets the packaged ones"));
-        question.is_native = false;
-        answers = reasons.ok(ask(question)).unwrap_or_default();
-    }
-    reasons.extend(answers.iter().flat_map(|(node, found)| found.errors(node, question)));
+    let task = Task::Service(local::Task::Inspect(question.clone()));
+    let answers = reasons.ok(nodes.chosen::<Findings>(is_replica, &task)).unwrap_or_default();
+    reasons.extend(answers.iter().flat_map(|(node, found)| found.errors(node)));
     let Some((first, own)) = answers.first() else { return Findings::default() };
     for (node, theirs) in &answers {
         reasons.extend(requirements::mismatches(&question.kind, (first, own), (node, theirs)));

@@ -327,7 +327,7 @@ impl Join {
         let (volume_bytes, allocated) = size_on(view, source)?;
         let (facts, mut reasons) = inspect(view, newcomer, leaver)?;
         if is_async {
-            reasons.ok(check_async(view, source, host, &facts));
+            reasons.ok(check_async(view, source, host));
         }
         reasons.ok(check_common(view, source, host, &facts));
         if view.uses_tls(&view.text) {
@@ -619,12 +619,9 @@ fn address(layout: &Layout, newcomer: &Newcomer, facts: &Facts) -> Result<IpAddr
 }
 
 /// Without a roster, the new replica would vote, and could be promoted without the latest writes.
-fn check_async(view: &View, source: &str, host: &str, facts: &Facts) -> Result<()> {
+fn check_async(view: &View, source: &str, host: &str) -> Result<()> {
     let name = view.name();
-    let mut all = view.facts.iter().map(|(node, facts)| (node.as_str(), facts)).chain([(host, facts)]);
-    if let Some((node, _)) = all.find(|(_, facts)| !facts.supports_async) {
-        bail!("{node}: its Palisade is too old for an asynchronous replica; upgrade it");
-    } else if view.layout.member(host).is_some_and(|member| !member.is_async) {
+    if view.layout.member(host).is_some_and(|member| !member.is_async) {
         bail!("{host} is already a node of '{name}'; remove it first");
     } else if !view.state(source).is_some_and(palisade_control::ResourceStatus::is_guaranteed) {
         bail!(
