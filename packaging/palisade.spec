@@ -8,7 +8,7 @@
 %{!?python3_sitelib:%global python3_sitelib /usr/lib/python%{python3_version}/site-packages}
 
 Name:           palisade
-Version:        %{?commit_version}%{!?commit_version:0.2.0}
+Version:        %{?commit_version}%{!?commit_version:0.3.0}
 Release:        1
 Summary:        Replicated block devices without a kernel module
 Group:          System Environment/Daemons
@@ -300,7 +300,10 @@ semodule -X 200 -i %{selinux_module} ||
 [ "$1" != 0 ] || semodule -X 200 -r palisade-device || :
 
 %changelog
-* Thu Dec 31 2026 Palisade maintainers <maintainers@palisade.example> - %{version}-1
+* Sun Jan 10 2027 Palisade maintainers <maintainers@palisade.example> - %{version}-1
+- See CHANGELOG.md for details.
+
+* Thu Dec 31 2026 Palisade maintainers <maintainers@palisade.example> - 0.2.0-1
 - See CHANGELOG.md for details.
 
 * Sun Dec 20 2026 Palisade maintainers <maintainers@palisade.example> - 0.1.0-1
