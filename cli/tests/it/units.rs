@@ -111,12 +111,9 @@ fn the_units_verify_and_their_manual_pages_exist() {
         std::fs::write(&file, lines.map(|l| line(l) + "\n").collect::<String>()).unwrap();
         files.push(file);
     }
-    match Command::new("systemd-analyze").arg("verify").args(&files).output() {
-        Ok(output) => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            let about_ours = said.lines().filter(|line| line.contains("palisade")).collect::<Vec<_>>();
-            assert!(output.status.success() && about_ours.is_empty(), "{said}");
-        }
-        Err(_) => eprintln!("systemd-analyze is not installed: the units were not verified"),
-    }
+    let output = Command::new("systemd-analyze").arg("verify").args(&files).output();
+    let output = output.expect("this test needs systemd-analyze, from the package systemd");
+    let said = String::from_utf8_lossy(&output.stderr);
+    let about_ours = said.lines().filter(|line| line.contains("palisade")).collect::<Vec<_>>();
+    assert!(output.status.success() && about_ours.is_empty(), "{said}");
 }

@@ -92,10 +92,7 @@ mod tests {
             unsafe { libc::syscall(libc::SYS_add_key, kind, name, bytes.as_ptr(), len, keyring) }
         };
         let made = add(&CString::from(c"keyring"), &ring, &[], KEY_SPEC_USER_KEYRING);
-        if made < 0 {
-            eprintln!("skipped: this container has no keyrings ({})", io::Error::last_os_error());
-            return;
-        }
+        assert!(made >= 0, "this test needs the kernel's keyrings: add_key: {}", io::Error::last_os_error());
         assert!(add(&CString::from(c"user"), "key", b"secret", made) > 0);
         let name = ring.clone();
         let other = std::thread::spawn(move || {

@@ -1,5 +1,5 @@
 //! On a block device: one that is in use, and one whose page cache is out of date. Needs root and a free
-//! loop device, as `make test` has; without them there is nothing to see here.
+//! loop device.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -16,13 +16,18 @@ const O_EXCL: i32 = 0o200;
 struct Loop(String);
 
 impl Loop {
-    fn over(path: &PathBuf) -> Option<Self> {
-        let out = Command::new("losetup").args(["-f", "--show"]).arg(path).output().ok()?;
-        if !out.status.success() {
-            eprintln!("no loop device: {}", String::from_utf8_lossy(&out.stderr));
-            return None;
-        }
-        Some(Self(String::from_utf8_lossy(&out.stdout).trim().to_owned()))
+    fn over(path: &PathBuf) -> Self {
+        let out = Command::new("losetup")
+            .args(["-f", "--show"])
+            .arg(path)
+            .output()
+            .expect("this test needs losetup");
+        assert!(
+            out.status.success(),
+            "this test needs root and a free loop device: {}",
+            String::from_utf8_lossy(&out.stderr)
+        );
+        Self(String::from_utf8_lossy(&out.stdout).trim().to_owned())
     }
 }
 
@@ -35,7 +40,7 @@ impl Drop for Loop {
 #[test]
 fn a_device_in_use_is_not_touched_unasked() {
     let place = Workdir::with_image(64 * MIB);
-    let Some(device) = Loop::over(&place.path("md.img")) else { return };
+    let device = Loop::over(&place.path("md.img"));
     let run = |words: &str| {
         let all = ["-", "v09", &device.0, "internal"].into_iter().chain(words.split(' '));
         place.run(&all.collect::<Vec<_>>())
@@ -57,7 +62,7 @@ fn a_device_in_use_is_not_touched_unasked() {
 #[test]
 fn unattended_commands_wait_for_a_disk_that_is_being_let_go() {
     let place = Workdir::with_image(64 * MIB);
-    let Some(device) = Loop::over(&place.path("md.img")) else { return };
+    let device = Loop::over(&place.path("md.img"));
     assert_eq!(place.run(&["-", "v09", &device.0, "internal", "create-md", "1"]).0, 0);
     for command in ["repair-md", "apply-al"] {
         let holder = File::options().read(true).custom_flags(O_EXCL).open(&device.0).unwrap();
@@ -77,7 +82,7 @@ fn unattended_commands_wait_for_a_disk_that_is_being_let_go() {
 #[test]
 fn what_is_read_is_what_is_on_the_device() {
     let place = Workdir::with_image(64 * MIB);
-    let Some(device) = Loop::over(&place.path("md.img")) else { return };
+    let device = Loop::over(&place.path("md.img"));
     let run = |words: &str| {
         let all = ["--force", "-", "v09", &device.0, "internal"].into_iter().chain(words.split(' '));
         place.run(&all.collect::<Vec<_>>()).1

@@ -1,5 +1,5 @@
 //! Disks with blocks of 4096 bytes, and disks that do not discard. They are loop devices, so this needs root and
-//! `/dev/loop-control`; without them there is nothing to test.
+//! `/dev/loop-control`.
 
 use crate::support::loop_device::{Loop, run};
 use crate::support::{Cluster, Leftovers, Setup, carriers, until};
@@ -27,10 +27,7 @@ fn what_is_less_than_a_block_is_merged_on_every_disk() {
     for large in [&[0][..], &[1], &[0, 1]] {
         let setup = Setup::default();
         let mut cluster = Cluster::prepare(&setup);
-        let devices: Vec<_> = large.iter().map(|n| Loop::under(&mut cluster.nodes[*n], 4096)).collect();
-        if devices.iter().any(Option::is_none) {
-            return;
-        }
+        let _devices: Vec<_> = large.iter().map(|n| Loop::under(&mut cluster.nodes[*n], 4096)).collect();
         begin(&mut cluster, setup.minor);
         let mut nbd = cluster.nodes[0].nbd();
         nbd.write(0, &[1; 16384]).unwrap();
@@ -64,7 +61,7 @@ fn a_file_system_fits_every_disk() {
         let name = format!("blocks{large}-{}", std::process::id());
         let setup = Setup { name, minor, device: true, ..Setup::default() };
         let mut cluster = Cluster::prepare(&setup);
-        let Some(disk) = Loop::under(&mut cluster.nodes[large], 4096) else { return };
+        let disk = Loop::under(&mut cluster.nodes[large], 4096);
         let mount = cluster.nodes[0].dir.join("mnt");
         std::fs::create_dir(&mount).unwrap();
         let device = format!("/dev/drbd{minor}");
@@ -91,7 +88,7 @@ fn a_peer_with_larger_blocks_changes_an_unused_device_and_is_merged_for_a_used_o
         let name = format!("later{}-{}", u8::from(used), std::process::id());
         let setup = Setup { name, minor, device: true, ..Setup::default() };
         let mut cluster = Cluster::prepare(&setup);
-        let Some(disk) = Loop::under(&mut cluster.nodes[1], 4096) else { return };
+        let disk = Loop::under(&mut cluster.nodes[1], 4096);
         let device = format!("/dev/drbd{minor}");
         let _end = Leftovers { minor, mount: "/nowhere".into(), paths: vec![device.clone().into()] };
         cluster.nodes[1].no_device();
@@ -126,7 +123,7 @@ fn data_for_small_blocks_and_an_option_win_over_the_disk() {
         let mut cluster = Cluster::prepare(&setup);
         // As it was made on a disk with blocks of 512 bytes.
         run("mkfs.ext4", &["-q", "-b", "1024", cluster.nodes[0].disk.to_str().unwrap(), "32M"]);
-        let Some(disk) = Loop::under(&mut cluster.nodes[0], 4096) else { return };
+        let disk = Loop::under(&mut cluster.nodes[0], 4096);
         let mount = cluster.nodes[0].dir.join("mnt");
         std::fs::create_dir(&mount).unwrap();
         let device = format!("/dev/drbd{minor}");
@@ -154,7 +151,7 @@ fn what_is_discarded_is_given_back_on_every_disk() {
     let setup = Setup::default();
     let mut cluster = Cluster::prepare(&setup);
     let files: Vec<PathBuf> = cluster.nodes.iter().map(|n| n.disk.clone()).collect();
-    let Some(disk) = Loop::under(&mut cluster.nodes[1], 4096) else { return };
+    let disk = Loop::under(&mut cluster.nodes[1], 4096);
     begin(&mut cluster, setup.minor);
     let mut nbd = cluster.nodes[0].nbd();
     let taken = || files.iter().map(|f| f.metadata().unwrap().blocks() * 512).collect::<Vec<_>>();
@@ -199,10 +196,8 @@ fn a_disk_that_does_not_discard_is_not_written_by_mkfs() {
     let name = format!("rotating-{}", std::process::id());
     let setup = Setup { name, minor, device: true, bytes: 256 << 20, ..Setup::default() };
     let mut cluster = Cluster::prepare(&setup);
-    let Some(disk) = Loop::under(&mut cluster.nodes[1], 512) else { return };
-    if std::fs::write(disk.queue("discard_max_bytes"), "0").is_err() {
-        return eprintln!("not tested, /sys cannot be written here");
-    }
+    let disk = Loop::under(&mut cluster.nodes[1], 512);
+    std::fs::write(disk.queue("discard_max_bytes"), "0").expect("this test needs a writable /sys");
     let device = format!("/dev/drbd{minor}");
     let _end = Leftovers { minor, mount: "/nowhere".into(), paths: vec![device.clone().into()] };
     cluster.nodes[1].no_device();

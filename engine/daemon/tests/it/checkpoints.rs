@@ -47,7 +47,7 @@ fn bring_up(cluster: &mut Cluster) {
 /// Node 1 has the checkpoint `c`, and one write since.
 fn tracked(on_device: bool) -> (Option<Loop>, Cluster) {
     let mut cluster = Cluster::prepare(&setup());
-    let device = on_device.then(|| Loop::under(&mut cluster.nodes[1], 512).unwrap());
+    let device = on_device.then(|| Loop::under(&mut cluster.nodes[1], 512));
     cluster.start_prepared();
     checkpoint(&mut cluster.nodes[1], "c");
     cluster.nodes[0].nbd().write(MIB, &[1; 512]).unwrap();

@@ -312,8 +312,7 @@ fn digests_from_before_a_crash_are_not_used() {
 fn digests_outlast_a_reboot_but_not_a_write_that_the_kernel_has_counted() {
     let mut cluster = Cluster::prepare(&setup(2));
     let file = cluster.nodes[1].disk.clone();
-    let mut device = Loop::under(&mut cluster.nodes[1], 512);
-    assert!(device.is_some());
+    let mut device = Some(Loop::under(&mut cluster.nodes[1], 512));
     cluster.start_prepared();
     cluster.fill(&content());
     cluster.nodes[1].scrub();
@@ -322,7 +321,7 @@ fn digests_outlast_a_reboot_but_not_a_write_that_the_kernel_has_counted() {
         drop(device.take());
         cluster.nodes[1].disk = file;
         cluster.nodes[1].flip(0);
-        device = Loop::under(&mut cluster.nodes[1], 512);
+        device = Some(Loop::under(&mut cluster.nodes[1], 512));
     });
     assert_eq!(found(&cluster.nodes[1].scrub()), (vec![(1, 1)], vec![]));
     restart(&mut cluster, |cluster| {

@@ -133,10 +133,8 @@ mod tests {
         std::fs::create_dir_all(sys.join("dev/block")).unwrap();
         std::fs::create_dir(&dev).unwrap();
         for (name, major, minor) in [("drbd0", 7, 3), ("drbd1", 147, 1), ("drbd_x", 7, 4), ("sda", 8, 0)] {
-            if mknod(&dev.join(name), SFlag::S_IFBLK, Mode::S_IRUSR, makedev(major, minor)).is_err() {
-                eprintln!("device nodes cannot be made here: not checked");
-                return;
-            }
+            mknod(&dev.join(name), SFlag::S_IFBLK, Mode::S_IRUSR, makedev(major, minor))
+                .expect("this test needs root with CAP_MKNOD, to create device nodes");
         }
         for (number, name) in [("7:3", "loop3"), ("147:1", "drbd1"), ("7:4", "loop4"), ("8:0", "sda")] {
             let device = format!("../../devices/virtual/block/{name}");

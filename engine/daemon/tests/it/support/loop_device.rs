@@ -9,19 +9,18 @@ use std::process::Command as Process;
 pub struct Loop(pub PathBuf);
 
 impl Loop {
-    pub fn under(node: &mut Node, block: u32) -> Option<Self> {
+    pub fn under(node: &mut Node, block: u32) -> Self {
         let block = block.to_string();
         let options = ["--find", "--show", "--direct-io=on", "--sector-size", &block];
-        let made = Process::new("losetup").args(options).arg(&node.disk).output().ok()?;
-        if !made.status.success() {
-            eprintln!(
-                "not tested, there are no loop devices here: {}",
-                String::from_utf8_lossy(&made.stderr)
-            );
-            return None;
-        }
+        let made =
+            Process::new("losetup").args(options).arg(&node.disk).output().expect("this test needs losetup");
+        assert!(
+            made.status.success(),
+            "this test needs root and a free loop device: {}",
+            String::from_utf8_lossy(&made.stderr)
+        );
         node.disk = PathBuf::from(String::from_utf8(made.stdout).unwrap().trim());
-        Some(Self(node.disk.clone()))
+        Self(node.disk.clone())
     }
 
     pub fn queue(&self, name: &str) -> PathBuf {
