@@ -281,12 +281,14 @@ mod tests {
     #[test]
     fn a_tool_that_hangs_is_killed() {
         let dir = tempfile::tempdir().unwrap();
-        script(dir.path(), "drbdsetup", "exec sleep 60");
+        script(dir.path(), "drbdsetup", "exec sleep infinity");
         let kernel = Kernel::find_in(std::iter::once(dir.path().to_owned())).unwrap();
-        let start = std::time::Instant::now();
-        let error = kernel.run_drbdsetup(&["status"], Duration::from_millis(100)).unwrap_err();
-        assert!(matches!(error, KernelError::Child(ChildError::TimedOut { .. })), "{error}");
-        assert!(start.elapsed() < TIMEOUT);
+        let short = Duration::from_millis(100);
+        let error = kernel.run_drbdsetup(&["status"], short).unwrap_err();
+        assert!(
+            matches!(error, KernelError::Child(ChildError::TimedOut { timeout, .. }) if timeout <= short),
+            "{error}"
+        );
     }
 
     #[test]

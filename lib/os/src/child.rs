@@ -435,23 +435,22 @@ mod tests {
     #[test]
     fn a_timeout_kills_the_whole_group() {
         // Every process of the group inherits the write end, so end-of-file means that all have exited.
-        let (mut reader, writer) = io::pipe().unwrap();
-        let started = Instant::now();
-        let command = sh("exec 3<&0; trap '' TERM; sleep 60 & sleep 60").stdin(writer);
+        let (reader, writer) = io::pipe().unwrap();
+        let script = "exec 3<&0; trap '' TERM; (sleep 60; echo grandchild >&3) & sleep 60; echo child >&3";
+        let command = sh(script).stdin(writer);
         assert!(matches!(command.run(SHORT), Err(ChildError::TimedOut { .. })));
-        reader.read_to_end(&mut Vec::new()).unwrap();
-        assert!(started.elapsed() < TIMEOUT, "a grandchild outlived the timeout");
+        assert_eq!(io::read_to_string(reader).unwrap(), "", "it outlived the timeout");
     }
 
     #[test]
     fn a_foreground_child_shares_the_process_group_and_is_still_killed() {
         let group = sh("cut -d ' ' -f 5 /proc/$$/stat").in_foreground().run(TIMEOUT).unwrap().stdout;
         assert_eq!(group.trim(), nix::unistd::getpgrp().to_string());
-        let (mut reader, writer) = io::pipe().unwrap();
-        let started = Instant::now();
-        sh("trap '' TERM; exec sleep 60").stdin(writer).in_foreground().run(SHORT).unwrap_err();
-        reader.read_to_end(&mut Vec::new()).unwrap();
-        assert!(started.elapsed() < TIMEOUT, "it outlived the timeout");
+        let (reader, writer) = io::pipe().unwrap();
+        // Only the shell is killed, and a long sleep would keep the pipe open.
+        let script = "exec 3<&0; trap '' TERM; for _ in $(seq 600); do sleep 0.1; done; echo child >&3";
+        sh(script).stdin(writer).in_foreground().run(SHORT).unwrap_err();
+        assert_eq!(io::read_to_string(reader).unwrap(), "", "it outlived the timeout");
     }
 
     #[test]
@@ -499,9 +498,10 @@ mod tests {
 
     #[test]
     fn a_daemon_that_holds_the_pipes_does_not_delay_the_result() {
-        let started = Instant::now();
-        assert_eq!(sh("sleep 3 & echo started").run(TIMEOUT).unwrap().stdout, "started\n");
-        assert!(started.elapsed() < Duration::from_secs(2));
+        // The daemon runs until the test closes its input, so waiting for it would also collect its last line.
+        let (reader, _writer) = io::pipe().unwrap();
+        let command = sh("exec 3<&0; (timeout 60 cat <&3; echo exited) & echo started").stdin(reader);
+        assert_eq!(command.run(NO_TIMEOUT).unwrap().stdout, "started\n");
     }
 
     #[test]

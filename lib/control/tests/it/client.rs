@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Barrier};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use palisade_control::{
     Client, ClientError, ClientMessage, Command, Event, EventBatch, FrameDecoder, PROTOCOL_VERSION, Payload,
@@ -131,16 +131,15 @@ fn a_silent_engine_costs_no_more_than_the_limit() {
     let (_dir, path) = engine(|mut t| {
         t.greet();
         t.hear();
-        // One byte from time to time must not extend the limit.
-        while t.stream.write_all(&[0]).is_ok() {
+        // One byte from time to time must not extend the timeout. At this rate, the frame takes hours.
+        let _ = t.stream.write_all(&(4_u32 << 20).to_be_bytes());
+        while t.stream.write_all(b" ").is_ok() {
             std::thread::sleep(Duration::from_millis(10));
         }
     });
-    let mut client = Client::connect_path("r0", &path, TIMEOUT).unwrap();
-    let start = Instant::now();
+    let mut client = Client::connect_path("r0", &path, Duration::from_hours(1)).unwrap();
     let error = client.call(Command::Status, Duration::from_millis(30)).unwrap_err();
-    assert!(start.elapsed() < Duration::from_secs(2));
-    assert!(matches!(error, ClientError::Timeout { .. } | ClientError::Frame { .. }), "{error}");
+    assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
 }
 
 #[test]

@@ -190,11 +190,19 @@ mod tests {
     #[test]
     fn a_hung_log_daemon_costs_one_short_wait_and_the_loss_is_reported() {
         let (_directory, receiver, mut sender) = daemon();
-        let started = Instant::now();
+        // The kernel rounds the timeout up to its ticks.
+        assert!(sender.socket.write_timeout().unwrap().unwrap() < 2 * WAIT_BUDGET);
+        // All lines fall into one window, however long they take.
+        let window_start = Instant::now() + Duration::from_hours(1);
+        sender.window_start = window_start;
         for _ in 0..2000 {
             sender.log(Severity::Error, "line");
+            // The first wait may be a tick short of the budget.
+            assert!(sender.dropped < 3 || sender.budget.is_zero(), "{:?} left", sender.budget);
         }
-        assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
+        assert_eq!((sender.window_start, sender.budget), (window_start, Duration::ZERO));
+        let flags = nix::fcntl::fcntl(&sender.socket, nix::fcntl::FcntlArg::F_GETFL).unwrap();
+        assert_ne!(flags & nix::libc::O_NONBLOCK, 0, "further lines would wait");
         receiver.set_nonblocking(true).unwrap();
         let accepted = std::iter::from_fn(|| receiver.recv(&mut [0; 1024]).ok()).count();
         sender.log(Severity::Info, "at last");
