@@ -589,12 +589,15 @@ impl<C: Carrier> Drop for Carried<C> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     /// A driver that takes its time and then refuses.
     struct Slow;
 
-    const TIME_TAKEN: Duration = Duration::from_millis(300);
+    /// The driver hangs while the test holds this.
+    static GATE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    /// Set when the driver has passed on its early request.
+    static HAS_REQUESTED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
 
     impl Carrier for Slow {
         const KIND: BackendKind = BackendKind::Ublk;
@@ -607,7 +610,8 @@ mod tests {
         ) -> Result<Self, DeviceError> {
             // The engine must not get a request that it cannot answer.
             reader.notify(Notification::Request(BlockRequest { id: 0, op: crate::Op::Flush }));
-            std::thread::sleep(TIME_TAKEN);
+            let _ = HAS_REQUESTED.set(());
+            drop(GATE.lock());
             Err(DeviceError::Busy("it takes its time"))
         }
         fn clean_up(_: &DeviceParams) {}
@@ -656,14 +660,19 @@ mod tests {
     #[test]
     fn the_engine_does_not_wait_for_a_slow_driver() {
         let mut export = Carried::<Slow>::new(BufferPool::new(0)).unwrap();
-        let begun = Instant::now();
+        let closed = GATE.lock().unwrap();
         export.attach(DeviceParams::new(0, 4096));
-        assert!(begun.elapsed() < TIME_TAKEN / 2, "{:?}", begun.elapsed());
+        palisade_testing::Wait::every_ms(Duration::from_secs(60), 5)
+            .until("the driver to start", || HAS_REQUESTED.get().is_some());
+        assert!(export.next_event().is_none());
+        drop(closed);
         assert!(matches!(event(&mut export), DeviceEvent::Attached(Err(DeviceError::Busy(_)))));
 
         // Who takes the device away meanwhile hears of that alone.
+        let closed = GATE.lock().unwrap();
         export.attach(DeviceParams::new(0, 4096));
         export.detach(true);
+        drop(closed);
         assert!(matches!(event(&mut export), DeviceEvent::Detached(Ok(()))));
         assert!(export.next_event().is_none());
     }

@@ -268,7 +268,7 @@ fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
     assert!(usage.contains("of 4 MiB") && !usage.contains("\t0 B"), "{usage}");
     a.shows("show connections", |line| line.starts_with("r0\tConnected\t2\t"));
 
-    let begun = Instant::now();
+    // The data is not read until all pings are answered, so a ping that waited for it would time out.
     for byte in 0..100 {
         control.write_all(&[byte]).unwrap();
         let mut found = [0];
@@ -277,7 +277,6 @@ fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
         control.read_exact(&mut found).unwrap();
         assert_eq!(found, [byte]);
     }
-    assert!(begun.elapsed() < Duration::from_secs(5), "pings wait for data: {:?}", begun.elapsed());
 
     let mut found = vec![0; taken];
     slow.read_exact(&mut found).unwrap();
@@ -286,18 +285,22 @@ fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
 
 #[test]
 fn the_application_writes_at_local_speed_while_the_link_is_slow() {
-    let (a, b) = connected("--memlimit=32M --bwlimit=2M");
+    let (a, b) = connected("--memlimit=32M --bwlimit=32k");
     let listener = b.listen();
     let (mut data, mut there) = stream(&a, &listener, b"data");
-    let bytes = pattern(6 << 20);
+    let bytes = pattern(16 << 20);
+    // The link would need more than eight minutes for that.
+    let copy = bytes.clone();
+    let writer = std::thread::spawn(move || data.write_all(&copy).map(|()| data));
+    palisade_testing::Wait::every_ms(TEST_TIMEOUT, 10).until("the write", || writer.is_finished());
+    let _data = writer.join().unwrap().unwrap();
     let begun = Instant::now();
-    data.write_all(&bytes).unwrap();
-    let written = begun.elapsed();
+    a.must("set bwlimit r0 5M");
     let mut found = vec![0; bytes.len()];
     there.read_exact(&mut found).unwrap();
     let arrived = begun.elapsed();
     assert!(found == bytes);
-    assert!(arrived > Duration::from_secs(2) && written < arrived / 2, "{written:?} {arrived:?}");
+    assert!(arrived > Duration::from_secs(2), "{arrived:?}");
 }
 
 #[test]
@@ -584,10 +587,10 @@ fn the_client_is_what_drbdadm_and_people_call() {
     assert!(proxy.wait().unwrap().success());
 }
 
-/// Not a test: what another user does in the next one.
 #[test]
+#[ignore = "the child process of others_than_root_look_and_keep_nobody_out"]
 fn guest() {
-    let Some(path) = std::env::var_os("PALISADE_TEST_SOCKET") else { return };
+    let path = std::env::var_os("PALISADE_TEST_SOCKET").unwrap();
     let client = || UnixStream::connect(&path).unwrap();
     let ask = |command: &str| {
         let mut client = client();
@@ -613,7 +616,7 @@ fn others_than_root_look_and_keep_nobody_out() {
     std::fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
     std::fs::set_permissions(a.folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let mut guest = Command::new(&program);
-    guest.args(["--exact", "guest"]).env("PALISADE_TEST_SOCKET", a.folder.path().join("socket"));
+    guest.args(["--exact", "guest", "--ignored"]).env("PALISADE_TEST_SOCKET", a.folder.path().join("socket"));
     guest.uid(NOBODY).gid(NOBODY).current_dir("/").stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut guest = guest.spawn().unwrap();
     let mut lines = BufReader::new(guest.stdout.take().unwrap()).lines().map_while(Result::ok);

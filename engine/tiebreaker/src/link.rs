@@ -420,7 +420,6 @@ mod tests {
     use palisade_wire::{Data, DpFlags};
     use std::net::TcpListener;
     use std::os::fd::AsRawFd;
-    use std::time::Instant;
 
     const CTX: DecodeCtx = DecodeCtx { apv: 124, ..DecodeCtx::initial() };
 
@@ -473,18 +472,15 @@ mod tests {
     fn a_peer_that_goes_on_sending_does_not_hold_the_others_up() {
         let (mut link, mut far) = link();
         link.closing = Some(Time(1000));
-        let begun = Instant::now();
-        let sender = std::thread::spawn(move || {
-            while begun.elapsed() < Duration::from_secs(5) && far.write_all(&[0; 4096]).is_ok() {}
-        });
+        // No socket buffer holds 1 GiB: only a link that keeps reading lets the peer send it all.
+        let sender = std::thread::spawn(move || (0..1 << 18).any(|_| far.write_all(&[0; 4096]).is_err()));
         while link.parts_at() != Some(Time(1)) {
             link.readable(Token(0));
             assert!(!link.part(Time(0)));
         }
-        assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
         assert!(link.part(Time(1000)), "its time is over");
         drop(link);
-        sender.join().unwrap();
+        assert!(sender.join().unwrap(), "the link read until the peer stopped");
     }
 
     #[test]

@@ -22,6 +22,15 @@ fn writer(path: &std::path::Path, end: &AtomicBool, begun: &Barrier, written: &A
     }
 }
 
+/// Whether a process has exited, and the CPU time of all its threads. Both are there until it is reaped.
+fn usage(pid: u32) -> (bool, Duration) {
+    const TICK: Duration = Duration::from_millis(10);
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let fields: Vec<&str> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
+    let ticks: u32 = fields[11..13].iter().map(|field| field.parse::<u32>().unwrap()).sum();
+    (fields[0] == "Z", TICK * ticks)
+}
+
 #[test]
 fn a_large_disk_comes_and_goes_beside_a_writer() {
     let tib = std::env::var("PALISADE_TEST_TIB").map_or(0.25, |text| text.parse::<f64>().unwrap());
@@ -57,10 +66,14 @@ fn a_large_disk_comes_and_goes_beside_a_writer() {
         (after - before, attached)
     });
     until("no client", || (node.status().devices[0].open == Some(false)).then_some(()));
-    let begun = Instant::now();
-    node.down();
-    let down = begun.elapsed();
-    eprintln!("{tib} TiB: {during} writes during an attach of {attached:?}; down {down:?}");
+    // Unlike the elapsed time, the CPU time does not depend on what else the machine does.
+    let (_, before) = usage(node.pid());
+    node.ok(Command::Down);
+    let (_, after) =
+        until("the engine to exit", || Some(usage(node.pid())).filter(|(has_exited, _)| *has_exited));
+    node.await_exit();
+    let down = after - before;
+    eprintln!("{tib} TiB: {during} writes during an attach of {attached:?}; down in {down:?} of CPU time");
     // If writes waited for the attach, only those on their way before it would end: one or two.
     assert!(during > 4, "{during} writes during an attach of {attached:?}");
     let rounds = (tib * 4.0).ceil() as u32;

@@ -5,7 +5,6 @@ use palisade_control::{Command, Options};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::process::Command as Process;
-use std::time::{Duration, Instant};
 
 /// How the service on the isolated node ends.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -45,7 +44,7 @@ fn isolated(policy: &str, end: End, minor: u32) {
     }
     drop(file);
     let node = &mut cluster.nodes[0];
-    let begun = Instant::now();
+    // Quorum never returns, so an engine that waits for it runs into the timeout of one of these steps.
     match end {
         End::Secondary => {
             node.ok(Command::Secondary { force: false });
@@ -58,7 +57,6 @@ fn isolated(policy: &str, end: End, minor: u32) {
             until("the end of the engine", || (!node.is_running()).then_some(()));
         }
     }
-    assert!(begun.elapsed() < Duration::from_secs(60), "{policy} {end:?}: {:?}", begun.elapsed());
 }
 
 #[test]

@@ -97,10 +97,10 @@ fn counters_begin_anew_with_a_connection() {
     assert_eq!(counters(&mut cluster), [0, 0]);
 }
 
-/// Not a test: what another user does in the next one.
 #[test]
+#[ignore = "the child process of others_than_root_read_the_state_and_change_nothing"]
 fn guest() {
-    let Some(path) = std::env::var_os("PALISADE_TEST_SOCKET") else { return };
+    let path = std::env::var_os("PALISADE_TEST_SOCKET").unwrap();
     let client = || Client::connect_path("r0", Path::new(&path), LIMIT).unwrap();
     assert!(client().status(LIMIT).unwrap().is_some());
     client().subscribe(LIMIT).unwrap();
@@ -153,9 +153,13 @@ fn others_than_root_read_the_state_and_change_nothing() {
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
     }
     let mut guest = std::process::Command::new(&program);
-    guest.args(["--exact", "readers::guest"]).env("PALISADE_TEST_SOCKET", socket(node)).current_dir("/");
+    guest
+        .args(["--exact", "readers::guest", "--ignored"])
+        .env("PALISADE_TEST_SOCKET", socket(node))
+        .current_dir("/");
     let output = guest.uid(NOBODY).gid(NOBODY).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains("1 passed"), "{report}");
     assert_eq!(node.status().role.as_str(), "Secondary");
     // Nobody else may use the data, or keep another engine away.
     for (name, mode) in [("r0.sock", 0o666), ("r0.lock", 0o600)] {

@@ -465,11 +465,12 @@ fn nbd_has_no_scheduler_and_fails_its_requests_when_it_is_lost() {
     engine.detach(true).unwrap();
 }
 
-/// Not a test: the engine that other tests kill. Asked by a file, it takes its device away and tells how often it has read
-/// something for that.
+/// The engine that other tests kill, once they have seen its device. Asked by a file, it takes its device away and tells how
+/// often it has read something for that.
 #[test]
+#[ignore = "the child process of the tests that call engine_command"]
 fn engine_process() {
-    let Ok(dir) = std::env::var("PALISADE_TEST_ENGINE_DIR") else { return };
+    let dir = std::env::var("PALISADE_TEST_ENGINE_DIR").unwrap();
     let number = std::env::var("PALISADE_TEST_MINOR").unwrap().parse().unwrap();
     let disk = MemDisk::new(SIZE);
     let engine = engine(&disk);
@@ -503,7 +504,7 @@ fn reads_so_far() -> u64 {
 fn engine_command(dir: &Path, minor: u32) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", "device::engine_process"])
+        .args(["--exact", "device::engine_process", "--ignored"])
         .env("PALISADE_TEST_ENGINE_DIR", dir)
         .env("PALISADE_TEST_MINOR", minor.to_string())
         .stdout(Stdio::null());

@@ -506,7 +506,13 @@ impl Node {
 
     pub fn down(&mut self) {
         self.ok(Command::Down);
-        let status = self.child.take().unwrap().wait().unwrap();
+        self.await_exit();
+    }
+
+    /// Waits until the engine has exited, which it must do successfully.
+    pub fn await_exit(&mut self) {
+        let status = until("the engine to exit", || self.child.as_mut().unwrap().try_wait().unwrap());
+        self.child = None;
         assert!(status.success(), "{status}\n{}", self.log());
         self.control = None;
     }
