@@ -192,10 +192,13 @@ fn an_exit_reason_is_one_prefixed_line() {
 fn a_tool_that_hangs_is_ended_before_pacemaker_ends_us() {
     let host = Host::new();
     host.program("palisade", "#!/bin/sh\n[ \"$5\" = dump ] || sleep 60\n");
-    let begun = std::time::Instant::now();
     let start = host.agent().arg("start").env("OCF_RESKEY_CRM_meta_timeout", "1500").assert();
-    assert!(begun.elapsed().as_millis() < 1500, "{:?}", begun.elapsed());
-    start.code(1).stderr(contains("was killed"));
+    let start = start.code(1).stderr(contains("was killed"));
+    // The agent keeps a quarter of so short a timeout for its own exit.
+    let log = String::from_utf8_lossy(&start.get_output().stderr);
+    let millis = |rest: &str| rest.split_once(" ms").unwrap().0.parse::<u32>().unwrap();
+    let longest = log.split("timed out after ").skip(1).map(millis).max();
+    assert!(longest.is_some_and(|millis| millis <= 1125), "{log}");
 }
 
 /// The document type as the package resource-agents installs it.
@@ -203,6 +206,7 @@ const DTD: &str = "/usr/share/resource-agents/ra-api-1.dtd";
 
 #[test]
 fn meta_data_are_valid() {
+    assert!(Path::new(DTD).exists(), "this test needs {DTD}, from the package resource-agents");
     let host = Host::new();
     for (agent, version) in [("drbd", "0"), ("drbd", "1"), ("drbd-attr", "1")] {
         let mut program = Command::new(env!("CARGO_BIN_EXE_palisade-agents"));
@@ -211,11 +215,7 @@ fn meta_data_are_valid() {
         std::fs::write(host.path("meta.xml"), &told.success().stderr("").get_output().stdout).unwrap();
         let checked =
             Command::new("xmllint").args(["--noout", "--dtdvalid", DTD]).arg(host.path("meta.xml")).output();
-        match checked {
-            Ok(checked) if Path::new(DTD).exists() => {
-                assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
-            }
-            _ => eprintln!("xmllint or {DTD} is not installed: validity was not checked"),
-        }
+        let checked = checked.expect("this test needs xmllint, from the package libxml2-utils");
+        assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
     }
 }

@@ -128,9 +128,11 @@ mod tests {
     fn a_tool_that_hangs_or_is_missing_is_undecided() {
         let machine = Machine::new();
         assert_eq!(shoot(&machine, &NINE, &[]), Outcome::Undecided);
+        // Within the default timeout, it would report success.
         machine.program(TOOL, "exec sleep 60");
-        let begun = std::time::Instant::now();
         assert_eq!(shoot(&machine, &NINE, &["--timeout", "1"]), Outcome::Undecided);
-        assert!(begun.elapsed() < Duration::from_secs(5));
+        let hanging = call("stonith_admin-fence-peer.sh", &[], Environment::from_vars(NINE.iter().copied()));
+        let error = fence_all(&hanging, &machine.host, Deadline::after(Duration::ZERO)).unwrap_err();
+        assert!(error.to_string().contains("timed out after 0 ms"), "{error}");
     }
 }

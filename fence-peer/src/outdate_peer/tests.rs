@@ -45,11 +45,21 @@ fn weakness_1_18_outdate_peer() {
     }
     ssh(&machine, away, away);
     assert_eq!(run(&machine, &vars, &SECTIONS), Outcome::PeerUnreachable);
-    ssh(&machine, "exec sleep 60", "exec sleep 60");
-    let begun = std::time::Instant::now();
+    ssh(&machine, "exec sleep infinity", "exec sleep infinity");
     assert_eq!(run(&machine, &vars, &[&["--timeout", "1"], &SECTIONS[..]].concat()), Outcome::Undecided);
-    assert!(begun.elapsed() < Duration::from_secs(4));
     assert_eq!(run(&machine, &[], &SECTIONS), Outcome::Usage);
+}
+
+#[test]
+fn the_timeout_option_sets_the_deadline() {
+    let machine = Machine::new();
+    machine.program("ssh", "exit 0");
+    let args = [&["--timeout", "3600"], &SECTIONS[..6]].concat();
+    assert_eq!(run(&machine, &[("DRBD_RESOURCE", "r0")], &args), Outcome::PeerFenced);
+    // The connection gets half of the time that is left.
+    let line = machine.calls().concat();
+    let seconds = line.split(' ').find_map(|word| word.strip_prefix("ConnectTimeout=")).unwrap();
+    assert!((1500..=1800).contains(&seconds.parse::<u32>().unwrap()), "{line}");
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Client and server against each other, and each against a hostile one.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use palisade_os::Deadline;
+use palisade_testing::Wait;
 
 use super::config::Secret;
 use super::frame::{self, FRAME_BYTES_MAX, Greeting, OutdateResult, Request, Response};
@@ -13,6 +14,8 @@ use super::*;
 use crate::outdate_peer::verdict::{Answer, Definite};
 
 const SECRET: &[u8] = b"0123456789abcdef";
+/// A timeout that no test waits for.
+const HOUR_MS: u64 = 3_600_000;
 
 /// How often resource `counted` was outdated; one test alone uses it.
 static COUNTED: AtomicUsize = AtomicUsize::new(0);
@@ -22,9 +25,11 @@ fn work(resource: &str, deadline: Deadline) -> Response {
         "primary" => OutdateResult::Primary,
         "inconsistent" => OutdateResult::Inconsistent,
         "broken" => OutdateResult::Failed,
-        "slow" => {
-            deadline.sleep(Duration::from_secs(30));
-            OutdateResult::Failed
+        "hanging" => loop {
+            std::thread::park();
+        },
+        "timed" => {
+            return Response { found: OutdateResult::Failed, text: deadline.left().as_millis().to_string() };
         }
         "counted" => {
             COUNTED.fetch_add(1, Ordering::SeqCst);
@@ -74,16 +79,17 @@ fn the_wrong_node_outdates_nothing() {
 
 #[test]
 fn the_wrong_secret_is_refused_by_the_server() {
-    let begun = Instant::now();
-    undecided(ask(server(), "bob", "r0", b"another secret..", 5000));
-    assert!(begun.elapsed() < Duration::from_secs(2), "the server hangs up");
+    let text = undecided(ask(server(), "bob", "r0", b"another secret..", HOUR_MS));
+    assert!(text.contains("connection error"), "the server hangs up: {text}");
 }
 
 #[test]
 fn a_deadline_reaches_the_work() {
-    let begun = Instant::now();
-    undecided(ask(server(), "bob", "slow", SECRET, 400));
-    assert!(begun.elapsed() < Duration::from_secs(3));
+    // The server's own timeout is a minute.
+    let left_ms = undecided(ask(server(), "bob", "timed", SECRET, 30_000));
+    assert!((1..=30_000).contains(&left_ms.parse::<u32>().unwrap()), "{left_ms}");
+    let text = undecided(ask(server(), "bob", "hanging", SECRET, 400));
+    assert!(text.contains("timed out"), "{text}");
 }
 
 #[test]
@@ -107,10 +113,13 @@ fn hostile_server(bytes: &'static [u8]) -> SocketAddr {
 
 #[test]
 fn a_hanging_or_hostile_server_costs_the_deadline_at_most() {
-    for bytes in [&b""[..], b"\xff\xff", b"\0\x05hello", b"\0\0", b"\x02\0 and then nothing"] {
-        let begun = Instant::now();
-        undecided(ask(hostile_server(bytes), "bob", "r0", SECRET, 300));
-        assert!(begun.elapsed() < Duration::from_secs(2), "{bytes:?}");
+    for bytes in [&b""[..], b"\x02\0 and then nothing"] {
+        let text = undecided(ask(hostile_server(bytes), "bob", "r0", SECRET, 300));
+        assert!(text.contains("timed out"), "{bytes:?}: {text}");
+    }
+    for bytes in [&b"\xff\xff"[..], b"\0\x05hello", b"\0\0"] {
+        let text = undecided(ask(hostile_server(bytes), "bob", "r0", SECRET, HOUR_MS));
+        assert!(text.contains("no valid response"), "{bytes:?}: {text}");
     }
 }
 
@@ -178,15 +187,15 @@ fn strangers_are_hung_up_on_and_do_not_keep_others_out() {
     let mut late = TcpStream::connect(to).unwrap();
     assert_eq!(read_frame(&mut late), None);
     drop(silent);
-    let begun = Instant::now();
-    while ask(to, "bob", "r0", SECRET, 1000) != Answer::Definite(Definite::Outdated) {
-        assert!(begun.elapsed() < Duration::from_secs(5), "places were not given back");
-    }
+    Wait::seconds(60).until("a free slot", || {
+        ask(to, "bob", "r0", SECRET, HOUR_MS) == Answer::Definite(Definite::Outdated)
+    });
     let mut slow = TcpStream::connect(to).unwrap();
     let _ = read_frame(&mut slow);
     slow.write_all(b"\x04\x00Q").unwrap();
-    slow.set_read_timeout(Some(Duration::from_secs(15))).unwrap();
-    assert_eq!(slow.read(&mut [0]).unwrap_or(0), 0, "hung up on after {:?}", begun.elapsed());
+    slow.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let read = slow.read(&mut [0]).map_err(|error| error.kind());
+    assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "the server does not hang up: {read:?}");
 }
 
 #[test]

@@ -59,8 +59,9 @@ fn weakness_1_19_waiting_has_an_end() {
     let begun = Instant::now();
     let (outcome, why) = fence(&machine(&bob("false", "down", "member")), "down");
     assert_eq!(outcome, Outcome::Undecided);
-    assert!(why.contains("waiting for bob to be fenced"), "{why}");
-    assert!(begun.elapsed() >= Duration::from_millis(400) && begun.elapsed() < Duration::from_secs(3));
+    // The message has the timeout in whole seconds.
+    assert_eq!(why, "timed out after 0 s waiting for bob to be fenced");
+    assert!(begun.elapsed() >= Duration::from_millis(400));
     let (outcome, why) = fence(&machine("<broken"), "down");
     assert_eq!(outcome, Outcome::Undecided);
     assert!(why.contains("waiting for the cluster to respond"), "{why}");
@@ -93,10 +94,17 @@ fn weakness_1_19_a_stale_lock_file_blocks_nobody() {
 #[test]
 fn one_looks_and_the_others_take_its_verdict() {
     let machine = machine(&bob("false", "down", "member"));
-    defaults(&machine, "POLL_INTERVAL_SECONDS=0.02\nTIMEOUT_SECONDS=20\n");
+    defaults(&machine, "POLL_INTERVAL_SECONDS=0.02\nTIMEOUT_SECONDS=120\n");
+    let lock = machine.host.run.canonicalize().unwrap().join(LOCK_FILE);
+    let contenders = || {
+        let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        descriptors.filter(|entry| entry.path().read_link().is_ok_and(|file| file == lock)).count()
+    };
     let verdicts = std::thread::scope(|scope| {
         let all: Vec<_> = (0..4).map(|_| scope.spawn(|| fence(&machine, "down"))).collect();
-        std::thread::sleep(Duration::from_millis(200));
+        palisade_testing::Wait::seconds(60).until("all to open the lock file", || contenders() == 4);
+        // The verdict must be newer than their start, and the time of a file lags by up to a tick.
+        std::thread::sleep(Duration::from_millis(50));
         machine.cib(&bob("false", "down", "down"));
         all.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
     });

@@ -73,7 +73,9 @@ pub struct Case {
     pub code: i32,
     pub after: After,
     pub at_least: Duration,
-    pub within: Duration,
+    /// How often the handler may read the CIB. It does so every second while it waits for a peer, and at most twice a
+    /// second while the cluster refuses. So this limits its waits, and a busy machine can only lower the count.
+    pub reads_max: usize,
 }
 
 /// Name, permanent attributes, attributes of the node_state (`None`: no state).
@@ -287,7 +289,7 @@ impl Case {
             code: 4,
             after: After::Is(r0("Master", &[(0, "alice"), (2, "charlie")])),
             at_least: Duration::ZERO,
-            within: Duration::from_secs(25),
+            reads_max: 24,
         }
     }
 
@@ -402,12 +404,17 @@ impl Case {
 
     /// The handler waits for nothing, although it has time.
     pub fn at_once(self) -> Self {
-        self.args(&["--timeout", "25"]).takes(0, 20_000)
+        self.args(&["--timeout", "3600"]).reads_at_most(9)
     }
 
-    pub fn takes(mut self, at_least_ms: u64, within_ms: u64) -> Self {
+    /// The handler waits for that long, and not much longer.
+    pub fn waits(mut self, at_least_ms: u64) -> Self {
         self.at_least = Duration::from_millis(at_least_ms);
-        self.within = Duration::from_millis(within_ms);
+        self.reads_at_most(9)
+    }
+
+    pub fn reads_at_most(mut self, count: usize) -> Self {
+        self.reads_max = count;
         self
     }
 }

@@ -142,7 +142,7 @@ fn releases() -> Vec<Case> {
         Case::fence("weakness 9: presence as a time, will be fenced", &stamped(gone))
             .answering(&["alice"])
             .gives(5, is("Master", BOTH))
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("weakness 7: Promoted where the schema has it", &Cluster::new())
             .args(&["--role", "Promoted"])
             .gives(4, is("Promoted", BOTH)),

@@ -44,7 +44,7 @@ fn outsiders() -> Vec<Case> {
             .peer(2, "Connecting", "DUnknown")
             .set("UP_TO_DATE_NODES", "0x00000001")
             .gives(5, is("Master", OWN))
-            .takes(1900, 9000),
+            .waits(1900),
     ]
 }
 
@@ -63,7 +63,7 @@ fn remote_nodes() -> Vec<Case> {
         Case::fence("remote: its connection host is silent", &hosted)
             .answering(&["alice", "charlie"])
             .gives(5, is("Master", BOTH))
-            .takes(1900, 9000),
+            .waits(1900),
     ]
 }
 
@@ -83,17 +83,17 @@ fn states() -> Vec<Case> {
         Case::fence("a peer that will be fenced", &with(WILL_BE_FENCED))
             .answering(none)
             .gives(5, placed())
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("a peer that will be fenced, only Consistent", &with(WILL_BE_FENCED))
             .answering(none)
             .disk("Consistent")
             .gives(5, After::Same)
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("weakness 3: a peer that will be fenced, to be confirmed", &with(WILL_BE_FENCED))
             .answering(none)
             .args(&["--require-confirmed-peer"])
             .gives(1, placed())
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("a refusal that the engine cannot take for a fence", &with(CLEAN_DOWN))
             .answering(none)
             .disk("Consistent")
@@ -103,7 +103,7 @@ fn states() -> Vec<Case> {
             .answering(none)
             .args(&["--require-confirmed-peer"])
             .gives(1, After::Same)
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("a retry after the peer is down", &with(CLEAN_DOWN).constraints(&r0("Master", BOTH)))
             .answering(none)
             .disk("Consistent")
@@ -142,8 +142,8 @@ fn states() -> Vec<Case> {
         Case::fence("online in the CIB, but its controller does not answer", &Cluster::new())
             .answering(none)
             .gives(5, placed())
-            .takes(1900, 9000),
-        Case::fence("no state of the peer", &with("")).answering(none).gives(5, placed()).takes(1900, 9000),
+            .waits(1900),
+        Case::fence("no state of the peer", &with("")).answering(none).gives(5, placed()).waits(1900),
         Case::fence(
             "no state of the peer and no startup fencing",
             &with("").property("startup-fencing", "false"),
@@ -156,10 +156,10 @@ fn states() -> Vec<Case> {
         Case::fence("a peer that is pending without a controller", &with(PENDING))
             .answering(none)
             .gives(5, placed())
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("weakness 10: a peer that is banned from joining is not reachable", &with(BANNED))
             .gives(5, placed())
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("not a member any more, controller gone, expected down", &with(CLEAN_DOWN))
             .answering(&[])
             .gives(7, placed()),
@@ -173,7 +173,7 @@ fn states() -> Vec<Case> {
         )
         .answering(none)
         .gives(5, placed())
-        .takes(1900, 9000),
+        .waits(1900),
         Case::fence(
             "no stonith, known dead",
             &with(&format!(r#"ha="dead" {ONLINE}"#))
@@ -187,7 +187,7 @@ fn states() -> Vec<Case> {
         {
             let mut case = Case::fence("a controller whose answer does not come", &Cluster::new());
             case.crmadmin_hangs = true;
-            case.gives(5, placed()).takes(1900, 12_000)
+            case.gives(5, placed()).waits(1900)
         },
         Case::fence("two peers, both reachable", &Cluster::new())
             .set("UP_TO_DATE_NODES", "0x1")
@@ -214,15 +214,13 @@ fn states() -> Vec<Case> {
             .peer(2, "Connecting", "DUnknown")
             .answering(none)
             .gives(5, is("Master", OWN))
-            .takes(1900, 9000),
+            .waits(1900),
         Case::fence("a link that hiccups, but stays away", &Cluster::new())
             .args(&["--net-hickup", "1"])
-            .takes(900, 9000),
-        Case::fence("a hiccup, the other spelling", &Cluster::new())
-            .args(&["--network-hickup=1"])
-            .takes(900, 9000),
+            .waits(900),
+        Case::fence("a hiccup, the other spelling", &Cluster::new()).args(&["--network-hickup=1"]).waits(900),
         Case::fence("no hiccup to wait for with a peer that is down", &with(CLEAN_DOWN))
-            .args(&["--net-hickup", "8"])
+            .args(&["--net-hickup", "3600"])
             .answering(none)
             .gives(7, placed())
             .at_once(),
@@ -481,7 +479,7 @@ fn quorum() -> Vec<Case> {
         Case::fence("the membership tool hangs", &Cluster::new())
             .quorum(None)
             .gives(1, After::Same)
-            .takes(0, 15_000),
+            .reads_at_most(9),
         Case::fence("no quorum, but a suitable constraint", &none_with(&r0("Master", BOTH)))
             .quorum(Some("0"))
             .gives(4, After::Same),

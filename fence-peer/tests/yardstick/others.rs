@@ -148,7 +148,7 @@ fn eights() -> Vec<Case> {
         Case::fence_eight("8.4: a peer that will be fenced", &gone)
             .answering(&["alice"])
             .gives(5, After::Is(eight("alice")))
-            .takes(1900, 9000),
+            .waits(1900),
         same(
             5,
             Case::fence_eight("8.4: Outdated data", &two())
@@ -177,7 +177,7 @@ fn eights() -> Vec<Case> {
             .unset("DRBD_PEER")
             .unset("DRBD_PEERS")
             .gives(5, After::Is(eight("alice")))
-            .takes(1900, 9000),
+            .waits(1900),
         Case::unfence_eight("8.4: unfence, all UpToDate", &with("alice")),
         same(0, Case::unfence_eight("8.4: unfence, no constraint", &two())),
         same(
@@ -331,35 +331,34 @@ fn resources() -> Vec<Case> {
 
 /// Tools and inputs that fail.
 fn broken() -> Vec<Case> {
-    let fails = |name: &str, how| {
-        Case::fence(name, &Cluster::new()).cibadmin(how).gives(1, After::Same).takes(0, 12_000)
-    };
+    let fails = |name: &str, how| Case::fence(name, &Cluster::new()).cibadmin(how).gives(1, After::Same);
     let huge = "h".repeat(100_000);
     let mut hanging = Case::fence("the engine's tool hangs", &Cluster::new());
     hanging.engine_hangs = true;
     let banned = Cluster::new().constraints(&r0("Master", BOB)).state("bob", ONLINE);
     vec![
-        fails("weakness 12: cibadmin hangs", Cibadmin::Hangs),
+        // Four reads fit into its --dc-timeout, and eight into the default.
+        fails("weakness 12: cibadmin hangs", Cibadmin::Hangs).reads_at_most(6),
         fails("cibadmin prints garbage", Cibadmin::Garbage),
         fails("cibadmin prints half a CIB", Cibadmin::Cut),
         fails("cibadmin prints nothing", Cibadmin::Silent),
         fails("no cluster runs", Cibadmin::NoCluster),
         fails("writing is refused", Cibadmin::RefusesWrites),
-        fails("weakness 1: the cluster has no controller", Cibadmin::DcLost).takes(1900, 20_000),
+        fails("weakness 1: the cluster has no controller", Cibadmin::DcLost).waits(1900).reads_at_most(20),
         Case::fence("the CIB moves on meanwhile", &Cluster::new()).cibadmin(Cibadmin::Conflict),
         Case::fence(
             "the CIB moves on while narrowing",
             &Cluster::new().constraints(&r0("Master", &[(0, "alice"), (1, "bob"), (2, "charlie")])),
         )
         .cibadmin(Cibadmin::Conflict),
-        hanging.gives(1, After::Same).takes(0, 20_000),
+        hanging.gives(1, After::Same).reads_at_most(9),
         Case::fence("a huge environment", &Cluster::new()).set("DRBD_LL_DISK", &huge),
         Case::fence("a huge node name", &Cluster::new()).set("DRBD_NODE_ID_9", &huge),
         Case::fence("an empty environment", &Cluster::new()).bare().gives(1, After::Same),
         Case::unfence("unfence: cibadmin hangs", &Cluster::new())
             .cibadmin(Cibadmin::Hangs)
             .gives(1, After::Same)
-            .takes(0, 12_000),
+            .reads_at_most(6),
         Case::unfence("unfence: writing is refused", &Cluster::new().constraints(&r0("Master", ALICE)))
             .cibadmin(Cibadmin::RefusesWrites)
             .gives(0, After::Same),

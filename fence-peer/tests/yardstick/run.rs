@@ -10,7 +10,8 @@ use palisade_pacemaker::cib::xml::Element;
 
 use crate::case::{After, Case, Cibadmin};
 
-/// A case that runs longer than this is killed and counts as wrong.
+/// A case that runs longer than this is killed and counts as wrong. A tool that hangs does so for ever, and the handler's
+/// default `--timeout` is longer.
 const LIMIT: Duration = Duration::from_secs(40);
 
 /// Which programs are measured.
@@ -35,8 +36,13 @@ pub fn run(subject: &Subject, case: &Case) -> Option<String> {
     if code != case.code {
         return Some(format!("exit {code}, expected {}{}", case.code, log()));
     }
-    if spent < case.at_least || spent > case.within {
+    if spent < case.at_least {
         return Some(format!("took {} ms{}", spent.as_millis(), log()));
+    }
+    let reads = fs::read_to_string(dir.path().join("reads")).unwrap_or_default().lines().count();
+    // A handler that waits has read the CIB, so a count of zero would mean that the stand-in misses the reads.
+    if reads > case.reads_max || (reads == 0 && !case.at_least.is_zero()) {
+        return Some(format!("read the CIB {reads} times, expected 1 to {}{}", case.reads_max, log()));
     }
     compare(&constraints(&case.cib), &constraints_of(&dir.path().join("cib.xml")), &case.after)
         .map(|what| format!("{what}{}", log()))
@@ -159,7 +165,11 @@ fn cibadmin(dir: &Path, kind: Cibadmin) {
     };
     // The scripts of drbd-utils unset CIB_file for some of their calls.
     let file = format!("export CIB_file=${{CIB_file:-{}/cib.xml}}\n", dir.display());
-    script(dir, "cibadmin", &(file.clone() + &body));
+    let count = format!(
+        "case \"$CIB_file $* \" in {0}/cib.xml*' --query '*|{0}/cib.xml*' -Q'*) echo >>{0}/reads;; esac",
+        dir.display()
+    );
+    script(dir, "cibadmin", &format!("{file}{count}\n{body}"));
     for tool in ["crm_mon", "crm_attribute", "crm_diff"] {
         script(dir, tool, &format!("{file}exec /usr/sbin/{tool} \"$@\""));
     }

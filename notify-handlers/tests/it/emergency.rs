@@ -1,6 +1,7 @@
 //! Handlers that are followed by the end of the node: they send the event for a moment, and then the node ends.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::node::{Node, sink};
@@ -59,13 +60,16 @@ fn act_presses_the_key_after_the_news_left() {
 
 #[test]
 fn sinks_that_hang_delay_the_end_by_the_budget_and_are_tried_again_afterwards() {
-    let (hanging, alive) = (servers::hanging(), servers::http(&[200]));
+    let released = Arc::new(OnceLock::new());
+    let (hanging, alive) = (servers::hanging_until(Arc::clone(&released)), servers::http(&[200]));
     let node =
-        Node::new(&format!("{}timeout-s = 2\n{}", hook("stuck", hanging.port), hook("alive", alive.port)));
+        Node::new(&format!("{}timeout-s = 300\n{}", hook("stuck", hanging.port), hook("alive", alive.port)));
     let (code, took) = node.call("notify-emergency-reboot.sh", &["--act", "--budget", "1"]);
     assert_eq!((code, sysrq(&node).as_str()), (0, "b"));
-    assert!(took >= Duration::from_secs(1) && took < Duration::from_secs(4), "{took:?}");
+    assert!(took >= Duration::from_secs(1), "{took:?}");
+    node.logged("After 1000 ms the event");
     alive.next();
+    released.set(()).unwrap();
     let status =
         node.until("no attempt was noted", |status| sink(status, "stuck")["failed"].as_u64() > Some(0));
     assert_eq!((&status["spool"]["events"], &sink(&status, "stuck")["waiting"]), (&1.into(), &1.into()));

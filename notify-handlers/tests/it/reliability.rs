@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use crate::node::{Node, sink};
+use crate::node::{Node, TEST_TIMEOUT, sink};
 use crate::servers;
 
 fn hook(port: u16) -> String {
@@ -64,12 +63,16 @@ fn many_handlers_at_once_all_arrive_once() {
 #[test]
 fn a_full_spool_refuses_loudly() {
     let server = servers::hanging();
-    let node = Node::new(&format!("[spool]\nevents-max = 2\n{}", hook(server.port)));
+    let node = Node::new(&format!("[spool]\nevents-max = 2\n{}timeout-s = 300\n", hook(server.port)));
     assert_eq!(node.call("notify-io-error.sh", &[]).0, 0);
     assert_eq!(node.call("notify-io-error.sh", &[]).0, 0);
-    let (code, took) = node.call("notify-split-brain.sh", &[]);
-    assert_eq!(code, 1);
-    assert!(took < Duration::from_secs(3), "{took:?}");
+    // A handler that waited for space would report its timeout instead.
+    let refused = node
+        .handler("notify-split-brain.sh", "DRBD_RESOURCE=r0\nDRBD_VOLUME=0\nDRBD_MINOR=0\nDRBD_PEER=beta")
+        .output()
+        .unwrap();
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is full (2 events"), "{refused:?}");
     let line = node.logged("is full (2 events");
     assert!(line.contains("Dropped event: DRBD split brain on resource r0/0"), "{line}");
     let status = node.status();
@@ -124,12 +127,12 @@ fn descriptors_1_and_2_may_be_closed_as_the_kernel_closes_them() {
 #[test]
 fn the_callers_pipes_close_when_the_handler_ends() {
     let server = servers::hanging();
-    let node = Node::new(&hook(server.port));
+    let node = Node::new(&format!("{}timeout-s = 300\n", hook(server.port)));
     // Reads both outputs to their end. A process that keeps them open would delay that.
     let mut handler = node.handler("notify-io-error.sh", "DRBD_RESOURCE=r0");
     let (done, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || done.send(handler.stdout(Stdio::piped()).output().unwrap()));
-    let output = ended.recv_timeout(Duration::from_secs(8)).expect("the outputs stay open");
+    let output = ended.recv_timeout(TEST_TIMEOUT).expect("the outputs stay open");
     assert!(output.status.success());
 }
 

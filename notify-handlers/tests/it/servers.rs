@@ -2,8 +2,8 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -53,6 +53,14 @@ fn serve(handle: impl Fn(TcpStream, usize, &Sender<Got>) + Send + Sync + 'static
 /// Takes connections and never answers.
 pub fn hanging() -> Server {
     serve(|mut stream, _, _| _ = stream.read_to_end(&mut Vec::new()))
+}
+
+/// Accepts connections, and closes them without an answer once `released` is set.
+pub fn hanging_until(released: Arc<OnceLock<()>>) -> Server {
+    serve(move |stream, _, _| {
+        released.wait();
+        drop(stream);
+    })
 }
 
 /// Takes mail; recipients that open with `bad` are refused for good.

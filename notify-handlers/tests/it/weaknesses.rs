@@ -1,7 +1,6 @@
 //! The defects of drbd-utils' script, numbered, with a test each.
 
 use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
 
 use crate::node::{Node, TEST_TIMEOUT, sink};
 use crate::servers;
@@ -82,18 +81,23 @@ fn weakness_4_2_quorum_lost_is_there() {
 fn weakness_4_3_a_mail_server_that_hangs_holds_nobody() {
     let (hanging, alive) = (servers::hanging(), servers::http(&[200]));
     let node = Node::new(&format!(
-        "{}[[sink]]\nname = 'hook'\ntype = 'webhook'\nurl = 'http://127.0.0.1:{}/'\n",
+        "{}timeout-s = 300\n[[sink]]\nname = 'hook'\ntype = 'webhook'\nurl = 'http://127.0.0.1:{}/'\n",
         mail_config(hanging.port),
         alive.port
     ));
     for _ in 0..3 {
-        let (code, took) = node.call("notify-io-error.sh", &["root"]);
-        assert_eq!(code, 0);
-        assert!(took < Duration::from_secs(3), "{took:?}");
+        // A handler that waited for the mail would time out first, and exit with 1.
+        assert_eq!(node.call("notify-io-error.sh", &["root"]).0, 0);
     }
     for _ in 0..3 {
         alive.next();
     }
+    let status = node.status();
+    let mut sinks = status["sinks"].as_array().unwrap().iter();
+    assert!(
+        sinks.all(|sink| sink["failed"].as_u64().unwrap_or(0) == 0),
+        "the first mail no longer hangs: {status:#}"
+    );
 }
 
 /// Without the program `mail` the script sends nothing.
