@@ -12,12 +12,11 @@ use tempfile::TempDir;
 /// Set for the process that plays the engine.
 const FAKE_ENV: &str = "PALISADE_FAKE_ENGINE";
 
-/// This test program started as `palisaded RESOURCE`; otherwise nothing to do.
+/// This test program started as `palisaded RESOURCE`. If it did not run, no engine would start.
 #[test]
+#[ignore = "the child process of the tests that start an engine"]
 fn fake_engine_entry() {
-    if let Ok(resource) = std::env::var(FAKE_ENV) {
-        fake::serve(&resource);
-    }
+    fake::serve(&std::env::var(FAKE_ENV).unwrap());
 }
 
 /// A directory with configuration, disk and a fake `palisaded`.
@@ -41,7 +40,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let daemon = dir.path().join("palisaded");
         let script = format!(
-            "#!/bin/sh\n{FAKE_ENV}=\"$1\" exec {} --exact cli::fake_engine_entry\n",
+            "#!/bin/sh\n{FAKE_ENV}=\"$1\" exec {} --exact cli::fake_engine_entry --ignored\n",
             std::env::current_exe().unwrap().display()
         );
         palisade_testing::write_executable(&daemon, script);
@@ -319,9 +318,7 @@ fn adjust_brings_back_the_resource_of_an_engine_that_was_started_again() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    while !site.path("run/r0.sock").exists() {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    palisade_testing::Wait::seconds(60).until("the engine's socket", || site.path("run/r0.sock").exists());
     assert_eq!(site.ok("drbdsetup show"), "# No currently configured DRBD found.\n");
     site.ok("drbdadm adjust r0");
     assert_eq!(site.ok("drbdadm cstate r0"), "Connecting\n");
@@ -335,14 +332,18 @@ fn an_engine_that_hangs_holds_up_no_other() {
     let site = Fixture::new();
     site.up();
     // It takes connections and never answers.
-    let _silent = std::os::unix::net::UnixListener::bind(site.path("run/other.sock")).unwrap();
-    let begun = std::time::Instant::now();
+    let silent = std::os::unix::net::UnixListener::bind(site.path("run/other.sock")).unwrap();
     site.ok("drbdadm detach r0");
     site.ok("drbdadm attach r0");
     assert_eq!(site.ok("drbdadm dstate r0"), "Inconsistent/DUnknown\n");
     site.ok("drbdadm down r0");
     site.ok("drbdadm up r0");
-    assert!(begun.elapsed().as_secs() < 8, "{:?}", begun.elapsed());
+    // A command that has sent it nothing has not waited for its answer.
+    silent.set_nonblocking(true).unwrap();
+    for connection in silent.incoming().map_while(Result::ok) {
+        let mut connection = BufReader::new(connection);
+        assert_eq!(String::from_utf8_lossy(connection.fill_buf().unwrap()), "");
+    }
 }
 
 #[test]

@@ -152,7 +152,7 @@ fn an_upgrade_says_whose_turn_it_is() {
     site.up();
     site.ok("drbdadm primary --force r0");
     let terminal = Terminal::new(&site, 80, 10);
-    terminal.types("p upgrade-engine r0 gone");
+    terminal.types("p upgrade engine r0 gone");
     terminal.until(|screen| screen.contains("r0: upgrading, ") && screen.contains(" s, 1 left"));
     site.ok("drbdadm primary r0");
     let screen = terminal.until(|screen| screen.contains("gone: "));
@@ -169,8 +169,8 @@ fn without_a_terminal_only_the_command_for_watching_tells() {
     let start =
         |line: &str| site.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let waits = start("drbdsetup wait-sync-resource r0");
-    let quiet = start("watch --quiet r0");
-    let mut watch = start("watch r0");
+    let quiet = start("monitor watch --quiet r0");
+    let mut watch = start("monitor watch r0");
     // It tells after a second, and began last.
     let mut line = String::new();
     let mut told = std::io::BufReader::new(watch.stderr.take().unwrap());
@@ -191,8 +191,8 @@ fn without_a_terminal_only_the_command_for_watching_tells() {
 #[test]
 fn watching_ends_with_what_was_found() {
     let site = Fixture::new();
-    assert_eq!(site.run("watch"), (0, "No resync or verify is running.\n".into(), String::new()));
-    let (code, out, err) = site.run("watch r0");
+    assert_eq!(site.run("monitor watch"), (0, "No resync or verify is running.\n".into(), String::new()));
+    let (code, out, err) = site.run("monitor watch r0");
     assert_eq!((code, out.as_str()), (10, ""), "{err}");
     site.up();
     let verify =
@@ -206,7 +206,7 @@ fn watching_ends_with_what_was_found() {
     ] {
         site.state(&peer("beta", &verify));
         let mut watch =
-            site.command("watch r0").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+            site.command("monitor watch r0").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         let mut told = std::io::BufReader::new(watch.stderr.take().unwrap());
         std::io::BufRead::read_line(&mut told, &mut line).unwrap();
