@@ -4,8 +4,6 @@
 
 use palisade_ocf_tests::{Lab, Turn, staged};
 use palisade_testing::Wait;
-use std::time::{Duration, Instant};
-
 const WAIT: Wait = Wait::seconds(90);
 
 const NODES: [&str; 3] = ["alice", "bob", "charlie"];
@@ -85,9 +83,9 @@ fn a_file_system_fails_over_without_a_promotable_clone() {
 fn a_mount_waits_until_a_dead_node_is_noticed() {
     let _turn = Turn::take().unwrap();
     let lab = Lab::up(3, &staged().unwrap(), &["--no-cluster", "--disk-size", "64M"]).unwrap();
-    // Without a question the death would be noticed after a minute.
+    // Unless the mount prompts a ping, the death is noticed after two minutes, long after auto-promote-timeout has failed it.
     let configuration =
-        CONFIGURATION.replace("timeout 20; ping-int 2; connect-int 2;", "connect-int 2; ping-int 60;");
+        CONFIGURATION.replace("timeout 20; ping-int 2; connect-int 2;", "connect-int 2; ping-int 120;");
     for node in NODES {
         lab.write(node, "/etc/drbd.conf", &configuration).unwrap();
         lab.must_on(node, &["palisade", "drbdadm", "create-md", "r0"]).unwrap();
@@ -101,7 +99,5 @@ fn a_mount_waits_until_a_dead_node_is_noticed() {
     lab.must_on("alice", &["mount", "/dev/drbd0", "/mnt"]).unwrap();
 
     lab.power_cut("alice").unwrap();
-    let began = Instant::now();
     lab.must_on("bob", &["mount", "-t", "ext4", "/dev/drbd0", "/mnt"]).unwrap();
-    assert!(began.elapsed() < Duration::from_secs(45), "{:?}", began.elapsed());
 }

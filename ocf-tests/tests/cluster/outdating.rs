@@ -2,7 +2,7 @@
 //! real sshd, with the bundled engine on both nodes, and `stonith_admin-fence-peer.sh` with real fencing.
 #![allow(clippy::unwrap_used)]
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use palisade_ocf_tests::{Lab, Turn, staged};
 use palisade_testing::Wait;
@@ -117,9 +117,9 @@ fn the_outdater_outdates_a_lost_peer() {
     lab.must_on("bob", &["palisade", "drbdadm", "down", "r0"]).unwrap();
     assert_eq!(ask().0, Some(4), "a resource that is down is outdated in its metadata");
     lab.freeze("bob").unwrap();
-    let begun = Instant::now();
-    assert_eq!(ask().0, Some(1), "a host that hangs is not dead");
-    assert!(begun.elapsed() < Duration::from_secs(60));
+    let (code, log) = ask();
+    assert_eq!(code, Some(1), "a host that hangs is not dead: {log}");
+    assert!(log.contains("10.43.70.12:7794: timed out"), "{log}");
     lab.power_cut("bob").unwrap();
     assert_eq!(ask().0, Some(5));
 }
@@ -137,10 +137,9 @@ fn a_real_sshd_outdates_a_lost_peer() {
     assert_eq!(ask().0, Some(1), "nothing listens: somebody refused");
     sshd_on_bob(&lab);
 
-    let begun = Instant::now();
     let (code, log) = ask();
     assert_eq!(code, Some(1), "an unknown host key asks nobody: {log}");
-    assert!(begun.elapsed() < Duration::from_secs(60), "{log}");
+    assert!(log.contains("Host key verification failed"), "ssh waits for an answer: {log}");
     know_bob(&lab);
 
     assert_eq!(ask().0, Some(1), "a peer that is connected refuses");

@@ -6,7 +6,6 @@ use palisade_ocf_tests::{Lab, Turn, staged, top};
 use palisade_testing::Wait;
 use serde::Deserialize;
 use std::cell::RefCell;
-use std::time::{Duration, Instant};
 
 const WAIT: Wait = Wait::seconds(120);
 
@@ -316,7 +315,7 @@ fn disks(cluster: &Cluster) {
     cluster.wait_healthy();
 
     // Until a scrub has seen it, bob's new copy does not count towards a majority.
-    cluster.run("alice", "palisade scrub start r0 --wait");
+    cluster.run("alice", "palisade volume scrub start r0 --wait");
     cluster.run("charlie", "palisade drbdadm down r0");
     cluster.run("charlie", "dd if=/dev/urandom of=/dev/vdb bs=4k seek=100 count=2 oflag=direct status=none");
     cluster.run("charlie", "palisade drbdadm up r0");
@@ -352,9 +351,10 @@ fn engines(cluster: &Cluster) {
     cluster.wait_healthy();
 
     cluster.run("bob", "kill -STOP $(pgrep -x palisaded)");
-    let asked = Instant::now();
     let hangs = cluster.problems("bob").remove(0);
-    assert!(asked.elapsed() < Duration::from_secs(30), "{:?}", asked.elapsed());
+    // On a busy machine, the timeout for all engines may be noticed before that of the query.
+    let timeouts = ["timed out after 5 s", "it is not accepting connections"];
+    assert!(timeouts.iter().any(|timeout| hangs.text.contains(timeout)), "{hangs:?}");
     assert!(hangs.text.contains("Cannot query the engine"), "{hangs:?}");
     cluster.run_remedy("bob", &hangs, "it does not recover");
     cluster.wait_healthy();

@@ -103,7 +103,8 @@ fn await_attributes(lab: &Lab, value: u8) {
 #[test]
 #[ignore = "a minute: part of ocf-tests/soak"]
 fn an_address_moves_only_to_a_better_link() {
-    let _turn = Turn::take().unwrap();
+    // It checks the documented time of a move.
+    let _turn = Turn::alone().unwrap();
     let lab = cluster();
     let cable = |node, state| lab.order("link", &[node, "--net", "repl", state]).unwrap();
     let before = keeper(&lab);

@@ -3,7 +3,7 @@
 use palisade_ocf_tests::Turn;
 
 use super::{NEW, assert_nothing_is_left, cluster, define_guest, on_replicas};
-use crate::servers::{fails, healthy, interrupt, plans, shell, shows, succeeds};
+use crate::servers::{fails, healthy, interrupt, plans, shell, shows, succeeds, until};
 
 #[test]
 fn a_database_is_converted_while_it_runs_and_then_follows_the_link() {
@@ -43,7 +43,14 @@ fn a_database_is_converted_while_it_runs_and_then_follows_the_link() {
     fails(&lab, "charlie", "palisade node maintenance bob on", &["has a carrier"]);
     let before = succeeds(&lab, "bob", pid);
     lab.order("link", &["--net", "repl", "--down", "bob"]).unwrap();
-    shows(&lab, "charlie", "palisade service show db | grep carrier", ",");
+    until("alice and bob to have no carrier", || {
+        let shown = shell(&lab, "charlie", "palisade service show db --json").out;
+        let shown: serde_json::Value = serde_json::from_str(&shown).unwrap_or_default();
+        let nodes = &shown["no-carrier"];
+        *nodes == serde_json::json!(["alice", "bob"]) || *nodes == serde_json::json!(["bob", "alice"])
+    });
+    let line = succeeds(&lab, "charlie", "palisade service show db | grep carrier");
+    assert!(line.contains("alice") && line.contains("bob") && !line.contains("charlie"), "{line}");
     assert_eq!(succeeds(&lab, "bob", pid), before);
     succeeds(&lab, "alice", "crm configure delete mine && palisade service delete db --delete-volume db");
     assert_nothing_is_left(&lab);
@@ -71,8 +78,7 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
         succeeds(&lab, "bob", "palisade service move db --dry-run 2>&1").contains("does not move with 'db'")
     );
     succeeds(&lab, "alice", "umask 077; echo secret >/root/password");
-    let setup =
-        "palisade backup setup db --repository /root/backups --password-file /root/password --on alice";
+    let setup = "palisade backup set db --repository /root/backups --password-file /root/password --on alice";
     succeeds(&lab, "alice", setup);
     let is_partial = |command: &str| {
         let printed = shell(&lab, "alice", &format!("palisade backup {command} db 2>&1; echo exit $?")).out;
