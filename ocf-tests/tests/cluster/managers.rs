@@ -4,7 +4,7 @@
 
 use crate::servers::{
     Load, NODES, SHORT_TIMEOUTS, add_firewall, answered_after, fails, healthy, hold_drbdadm, interrupt,
-    plans, power_on, remove_firewall, servers, shell, shows, some_servers, succeeds,
+    job_of, plans, power_on, remove_firewall, servers, shell, shows, some_servers, status, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -27,9 +27,18 @@ fn nodes_work_without_ssh_until_they_are_removed() {
     }
     ["charlie", "dave"].into_iter().for_each(|node| join(&lab, node));
     succeeds(&lab, "bob", &format!("SUDO_USER=kim {CREATE}"));
-    shows(&lab, "dave", "palisade history web | tr -s ' '", "kim bob done volume create web");
+    shows(&lab, "dave", "palisade config history web | tr -s ' '", "kim bob done volume create web");
     healthy(&lab, "charlie");
-    assert!(!shell(&lab, "alice", "palisade doctor").out.contains("cannot compare"));
+    // The exit status depends on the other findings.
+    let doctor = shell(&lab, "alice", "palisade doctor --json");
+    let findings: Vec<serde_json::Value> = serde_json::from_str(&doctor.out).expect(&doctor.err);
+    for peer in ["bob", "charlie"] {
+        let is_equal = |found: &serde_json::Value| {
+            found["area"] == "peers" && found["about"] == peer && found["result"] == "ok"
+        };
+        assert!(findings.iter().any(is_equal), "{peer}: {}", doctor.out);
+    }
+    assert!(!doctor.out.contains("cannot compare"), "{}", doctor.out);
     let token = "palisade manager token delete old";
     succeeds(&lab, "bob", &format!("palisade manager token create old && {token} && {token}"));
     fails(&lab, "bob", "palisade manager token delete odl", &["not found"]);
@@ -44,7 +53,15 @@ fn nodes_work_without_ssh_until_they_are_removed() {
     succeeds(&lab, "charlie", "palisade volume set web resync-rate=100M --force");
     let replaced = replace.wait_with_output().unwrap();
     assert!(replaced.status.success(), "{}", String::from_utf8_lossy(&replaced.stderr));
-    fails(&lab, "bob", "palisade volume delete web --yes --on alice,dave", &["alice: "]);
+    // alice refuses the session. Once bob has forgotten its group, it has only ssh, which is stopped.
+    let refused = shell(&lab, "bob", "palisade volume delete web --yes --on alice,dave");
+    let reasons = ["not a member of the group of alice", "to join it without root ssh"];
+    let is_refusal =
+        |line: &str| line.contains("alice: ") && reasons.iter().any(|reason| line.contains(reason));
+    assert!(!refused.success && refused.err.lines().any(is_refusal), "{}{}", refused.out, refused.err);
+    for node in ["alice", "dave"] {
+        succeeds(&lab, node, &format!("{FILE} && test -e /var/lib/volumes/web"));
+    }
 
     // Data needs no manager.
     for node in ["alice", "charlie", "dave"] {
@@ -84,13 +101,13 @@ fn a_command_that_was_cut_off_does_not_undo_its_successor() {
     succeeds(
         &lab,
         "alice",
-        "(umask 077; echo word >/root/secret); palisade backup setup web --repository /srv/repository --on alice --password-file /root/secret",
+        "(umask 077; echo word >/root/secret); palisade backup set web --repository /srv/repository --on alice --password-file /root/secret",
     );
     succeeds(&lab, "bob", "tar cPf /root/old.tar /etc/drbd.d /var/lib/palisade/backups");
     succeeds(
         &lab,
         "bob",
-        "palisade backup setup web --off && palisade volume set web ko-count=6 && tar xPf /root/old.tar",
+        "palisade backup set web --off && palisade volume set web ko-count=6 && tar xPf /root/old.tar",
     );
     shows(&lab, "alice", "palisade status", "backup settings differ");
     shows(&lab, "alice", "palisade status --json", "resource files differ");
@@ -288,11 +305,44 @@ fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
     );
 }
 
+/// A `palisade` for the manager that dies when it runs a job about snapshots, until `/root/go` exists. Such a job stays queued.
+const DYING_CLI: &str = r#"#!/bin/sh
+case "$1 $2" in "volume snapshots" | "snapshots "*) test -e /root/go || kill -KILL $$ ;; esac
+exec /usr/sbin/palisade "$@"
+"#;
+
+/// Waits until the manager runs the installed program.
+fn await_manager(lab: &Lab, node: &str) {
+    let running = "/proc/$(systemctl show -P MainPID palisade-manager)/exe";
+    shows(lab, node, &format!("test {running} -ef /usr/lib/palisade/palisade-manager && echo same"), "same");
+}
+
+/// Has the API of alice queue a job that cannot run yet, and returns its ID.
+fn queue_job(lab: &Lab) -> String {
+    let drop_in = "/run/systemd/system/palisade-manager.service.d";
+    succeeds(lab, "alice", &format!("mkdir -p {drop_in}"));
+    lab.write("alice", "/root/cli", DYING_CLI).unwrap();
+    lab.write("alice", &format!("{drop_in}/cli.conf"), "[Service]\nEnvironment=PALISADE_ADMIN=/root/cli\n")
+        .unwrap();
+    succeeds(
+        lab,
+        "alice",
+        "chmod +x /root/cli && systemctl daemon-reload && systemctl restart palisade-manager",
+    );
+    healthy(lab, "alice");
+    let submit = r#"curl -s --unix-socket /run/palisade/manager/api.sock http://localhost/v1/jobs -d '{"action": "schedule-snapshots", "name": "web", "off": true}'"#;
+    // The manager may still be rejoining its group. A repeated request returns the same job.
+    shows(lab, "alice", submit, "volume snapshots schedule web --off");
+    job_of(lab, "alice", "volume snapshots schedule")
+}
+
+/// Release 0.3.0 is commit 0796e498, which calls itself 0.2.0.
 #[test]
-#[ignore = "needs release 0.2.0: part of ocf-tests/soak"]
+#[ignore = "needs release 0.3.0: part of ocf-tests/soak"]
 fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     let _turn = Turn::take().unwrap();
-    let released = std::env::var("PALISADE_RELEASED_STAGE").unwrap();
+    let released = std::env::var("PALISADE_RELEASED_STAGE")
+        .expect("PALISADE_RELEASED_STAGE must name the stage of release 0.3.0");
     let lab = Lab::servers_with(
         3,
         released.as_ref(),
@@ -324,14 +374,22 @@ fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     let query = "runuser -u postgres -- psql -Ath /run/postgresql_db -c";
     succeeds(&lab, "bob", &format!("{query} 'create table rows (n int)'"));
 
-    // One node of each version fences the third, and each leaves a change for it.
+    // The old API has stored the job with a spelling that the new command line no longer accepts.
+    let job = queue_job(&lab);
     install("alice");
+    await_manager(&lab, "alice");
+    succeeds(&lab, "alice", &format!("touch /root/go && palisade job wait {job}"));
+    shows(&lab, "charlie", &format!("palisade job show {job}"), "web: no schedule");
+
+    // One node of each version fences the third, and each leaves a change for it.
     succeeds(&lab, "alice", "palisade volume set web ko-count=4");
     lab.power_cut("bob").unwrap();
     shows(&lab, "alice", &format!("{query} 'select count(*) from rows'"), "0");
     let load = Load::start(&lab, "alice", &format!("{query} \"insert into rows values ($n)\""));
     succeeds(&lab, "charlie", "palisade volume set web ko-count=5");
     succeeds(&lab, "alice", "palisade volume grow web 32M");
+    let pending = status(&lab, "charlie")["pending"].clone();
+    assert!(pending.as_array().is_some_and(|changes| !changes.is_empty()), "{pending}");
     install("charlie");
     succeeds(&lab, "charlie", "palisade volume set web ko-count=6");
     power_on(&lab, "bob");
@@ -359,5 +417,6 @@ fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     );
     install("bob");
     shows(&lab, "bob", "journalctl -u palisade-manager", "restarting");
+    await_manager(&lab, "bob");
     healthy(&lab, "bob");
 }
