@@ -1,8 +1,31 @@
-//! The state in numbers, in the text form of Prometheus.
+//! The state in numbers, in the text form of Prometheus, and the thread that serves them over HTTP.
 
 use crate::voter::Voter;
 use palisade_control::{ConnectionState, DiskState, Role};
+use palisade_http::{Limits, Listener, Method, Request, StatusCode, response};
 use palisade_os::metrics::{CONTENT_TYPE, Kind, Labels, Metrics};
+use std::io;
+use std::net::TcpListener;
+use std::os::unix::net::UnixDatagram;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
+/// The bounds of the HTTP server.
+pub const LIMITS: Limits = Limits {
+    connections: 64,
+    handlers: 1,
+    head_bytes: 8 << 10,
+    body_bytes: 0,
+    timeout: Duration::from_secs(30),
+};
+
+/// The HTTP server's requests for the text, which only the event loop can write.
+#[derive(Debug)]
+pub struct Scrapes {
+    /// Becomes readable when a request waits.
+    pub bell: UnixDatagram,
+    waiting: Receiver<SyncSender<String>>,
+}
 
 /// What is counted besides the resources.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,27 +93,39 @@ pub fn text<'a>(voters: impl Iterator<Item = &'a Voter> + Clone, counts: Counts)
     metrics.into_text()
 }
 
-/// The HTTP answer with this text; without one, that the page is not there.
-pub fn page(text: Option<&str>) -> Vec<u8> {
-    let (status, body) = match text {
-        Some(text) => ("200 OK", text),
-        None => ("404 Not Found", "The metrics are at /metrics.\n"),
-    };
-    format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {CONTENT_TYPE}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    )
-    .into_bytes()
-}
+impl Scrapes {
+    /// Starts the HTTP server in a thread.
+    pub fn serve(listener: TcpListener) -> io::Result<Self> {
+        let ((ring, bell), (requests, waiting)) = (UnixDatagram::pair()?, sync_channel(LIMITS.handlers));
+        bell.set_nonblocking(true)?;
+        let ask = move || {
+            let (reply, text) = sync_channel(1);
+            requests.send(reply).ok()?;
+            ring.send(&[0]).ok()?;
+            text.recv().ok()
+        };
+        let answer = move |request: Request| {
+            let (status, body) = if request.method() != Method::GET || request.uri().path() != "/metrics" {
+                (StatusCode::NOT_FOUND, "The metrics are at /metrics.\n".to_owned())
+            } else {
+                // There is no text while the process exits.
+                ask().map_or((StatusCode::SERVICE_UNAVAILABLE, String::new()), |text| (StatusCode::OK, text))
+            };
+            response(status, CONTENT_TYPE, body)
+        };
+        std::thread::Builder::new().name("metrics".to_owned()).spawn(move || {
+            if let Err(e) = palisade_http::serve(Listener::Tcp(listener), LIMITS, answer) {
+                tracing::error!("cannot serve the metrics: {e}");
+            }
+        })?;
+        Ok(Self { bell, waiting })
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_has_its_length() {
-        let answer = String::from_utf8(page(Some("abc\n"))).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("Content-Length: 4\r\n"));
-        assert!(String::from_utf8(page(None)).unwrap().starts_with("HTTP/1.1 404"));
+    /// Answers the request that waits. It never blocks, and a later request rings again.
+    pub fn answer(&self, text: impl FnOnce() -> String) {
+        while self.bell.recv(&mut [0]).is_ok() {}
+        if let Ok(reply) = self.waiting.try_recv() {
+            let _ = reply.try_send(text());
+        }
     }
 }

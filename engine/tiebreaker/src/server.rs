@@ -2,9 +2,9 @@
 
 use crate::config::{ConfigSource, LoadedConfig};
 use crate::listeners::{AddressInUse, Listeners};
-use crate::metrics::{self, Counts};
+use crate::metrics::{self, Counts, Scrapes};
 use crate::plan::{Name, Plan};
-use crate::sessions::{ClientRequest, Sessions};
+use crate::sessions::Sessions;
 use crate::sources::{Loop, Source, Sources, VoterId};
 use crate::voter::Voter;
 use crate::votes::Votes;
@@ -37,7 +37,7 @@ const START_INTERVAL: Duration = Duration::from_millis(2);
 const START_INTERVAL_BUSY: Duration = Duration::from_millis(50);
 const TURN_LONG: Duration = Duration::from_millis(20);
 /// Descriptors besides those of resources: clients, files, the standard ones.
-const DESCRIPTORS_OTHER: u64 = 128;
+const DESCRIPTORS_OTHER: u64 = 128 + metrics::LIMITS.connections as u64;
 
 /// How the process is started.
 #[derive(Clone, Debug)]
@@ -148,7 +148,7 @@ pub struct Server {
     listeners: Listeners,
     sessions: Sessions,
     control: Control,
-    metrics: Option<TcpListener>,
+    metrics: Option<Scrapes>,
     signals: OwnedFd,
     watchdog: Watchdog,
     counts: Counts,
@@ -165,9 +165,11 @@ impl Server {
         let loaded = options.config_source.read().map_err(Error::Configuration)?;
         let signals = system::signal_fd(&[system::TERMINATE, system::INTERRUPT, system::HANG_UP])?;
         let control = Control::listen(&options.socket)?;
+        // After the signals are blocked, because it starts a thread.
         let metrics = options.metrics.map(|address| {
-            let listener = TcpListener::bind(address).and_then(|l| l.set_nonblocking(true).map(|()| l));
-            listener.map_err(|source| Error::Metrics { address, source })
+            TcpListener::bind(address)
+                .and_then(Scrapes::serve)
+                .map_err(|source| Error::Metrics { address, source })
         });
         let poll = Poll::new()?;
         let mut sources = Sources::default();
@@ -200,8 +202,8 @@ impl Server {
         let mut io = server.watch.now();
         io.watch(&server.signals, Source::Signal, Interest::READABLE)?;
         io.watch(&server.control.listener, Source::Control, Interest::READABLE)?;
-        if let Some(listener) = &server.metrics {
-            io.watch(listener, Source::Metrics, Interest::READABLE)?;
+        if let Some(scrapes) = &server.metrics {
+            io.watch(&scrapes.bell, Source::Metrics, Interest::READABLE)?;
         }
         server.take_over(loaded)?;
         Ok(server)
@@ -264,17 +266,19 @@ impl Server {
             Some(Source::Signal) => self.signalled(),
             Some(Source::Control) => {
                 while let Ok((client, _)) = self.control.listener.accept() {
-                    self.client(client.set_nonblocking(true).map(|()| client.into()), false);
+                    if client.set_nonblocking(true).is_ok() {
+                        self.sessions.begin(client.into(), &mut self.watch.now());
+                    }
                 }
             }
             Some(Source::Metrics) => {
-                while let Some(Ok((client, _))) = self.metrics.as_ref().map(TcpListener::accept) {
-                    self.client(client.set_nonblocking(true).map(|()| client.into()), true);
+                if let Some(scrapes) = &self.metrics {
+                    scrapes.answer(|| metrics::text(self.voters.values(), self.counts));
                 }
             }
-            Some(Source::Session(id) | Source::Reader(id)) => {
+            Some(Source::Session(id)) => {
                 if let Some(wish) = self.sessions.hear(id, &mut self.watch.now()) {
-                    self.wish(id, wish);
+                    self.wish(id, &wish);
                 }
                 self.serve(id);
             }
@@ -287,12 +291,6 @@ impl Server {
         let Some((waiters, ok)) = self.watch.votes.written() else { return };
         for (id, write) in waiters {
             self.with_voter(id, |voter, _| voter.vote_stored(write, ok));
-        }
-    }
-
-    fn client(&mut self, client: io::Result<OwnedFd>, http: bool) {
-        if let Ok(client) = client {
-            self.sessions.begin(client, http, &mut self.watch.now());
         }
     }
 
@@ -476,19 +474,14 @@ impl Server {
         self.voters.values().flat_map(losses).collect()
     }
 
-    fn wish(&mut self, id: u64, wish: ClientRequest) {
-        let metrics = || metrics::text(self.voters.values(), self.counts);
-        match wish {
-            ClientRequest::Page(path) => {
-                let text = (path == "/metrics").then(metrics);
-                self.sessions.page(id, &metrics::page(text.as_deref()));
-            }
-            ClientRequest::Control(Request::Metrics) => {
-                let text = metrics();
+    fn wish(&mut self, id: u64, wish: &Request) {
+        match *wish {
+            Request::Metrics => {
+                let text = metrics::text(self.voters.values(), self.counts);
                 self.sessions.answer(id, &Answer::Text(text));
                 self.sessions.answer(id, &Answer::Done);
             }
-            ClientRequest::Control(Request::Status) => {
+            Request::Status => {
                 let mut shown: Vec<(&Name, VoterId)> = self.names.iter().map(|(n, id)| (n, *id)).collect();
                 shown.sort();
                 self.sessions.show(id, shown.into_iter().map(|(_, id)| id));
@@ -496,11 +489,11 @@ impl Server {
                     self.sessions.answer(id, &Answer::Done);
                 }
             }
-            ClientRequest::Control(Request::Reload) => {
+            Request::Reload => {
                 let answer = self.reload().map_or_else(|e| Answer::Refused(e.to_string()), |()| Answer::Done);
                 self.sessions.answer(id, &answer);
             }
-            ClientRequest::Control(Request::Stop { force }) => {
+            Request::Stop { force } => {
                 let losses = self.losses();
                 if losses.is_empty() || force {
                     self.sessions.answer(id, &Answer::Done);

@@ -1,5 +1,4 @@
-//! Clients of the control socket and readers of the metrics: bytes in, bytes out. What a request means is for
-//! [`crate::server`] to say.
+//! Clients of the control socket: bytes in, bytes out. What a request means is for [`crate::server`] to say.
 
 use crate::sources::{Loop, Source, VoterId};
 use mio::{Interest, Token};
@@ -12,29 +11,18 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// Clients at a time, of either kind.
+/// Clients at a time.
 const SESSIONS_MAX: usize = 64;
 /// An answer is made piece by piece: the next one when less than this waits to be read.
 const OUTPUT_LOW: usize = 64 << 10;
-/// Longest request for the metrics.
-const HTTP_MAX: usize = 8 << 10;
 /// A client that does nothing for so long is cut off.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// What a client speaks.
-#[derive(Debug)]
-enum Protocol {
-    /// Frames of the control socket.
-    Frames(FrameDecoder),
-    /// HTTP.
-    Http(Vec<u8>),
-}
 
 #[derive(Debug)]
 struct Session {
     socket: File,
     token: Token,
-    protocol: Protocol,
+    decoder: FrameDecoder,
     output: Vec<u8>,
     /// Resources that are still to be shown.
     showing: VecDeque<VoterId>,
@@ -50,30 +38,20 @@ pub struct Sessions {
     next: u64,
 }
 
-/// What a client wants, by the way it asks.
-#[derive(Debug)]
-pub enum ClientRequest {
-    /// A request of the control socket.
-    Control(Request),
-    /// The path of an HTTP request.
-    Page(String),
-}
-
 impl Sessions {
     /// A client connected.
-    pub fn begin(&mut self, socket: OwnedFd, http: bool, io: &mut Loop<'_>) {
+    pub fn begin(&mut self, socket: OwnedFd, io: &mut Loop<'_>) {
         if self.open.len() >= SESSIONS_MAX {
             tracing::warn!("rejected a client: too many connections (the limit is {SESSIONS_MAX})");
             return;
         }
         self.next += 1;
-        let source = if http { Source::Reader(self.next) } else { Source::Session(self.next) };
+        let source = Source::Session(self.next);
         let Ok(token) = io.watch(&socket, source, Interest::READABLE | Interest::WRITABLE) else { return };
-        let protocol = if http { Protocol::Http(Vec::new()) } else { Protocol::Frames(FrameDecoder::new()) };
         let session = Session {
             socket: File::from(socket),
             token,
-            protocol,
+            decoder: FrameDecoder::new(),
             output: Vec::new(),
             showing: VecDeque::new(),
             ending: false,
@@ -89,7 +67,7 @@ impl Sessions {
     }
 
     /// Bytes of a client; gives its wish once that is complete.
-    pub fn hear(&mut self, id: u64, io: &mut Loop<'_>) -> Option<ClientRequest> {
+    pub fn hear(&mut self, id: u64, io: &mut Loop<'_>) -> Option<Request> {
         let session = self.open.get_mut(&id).filter(|session| !session.ending)?;
         let mut buffer = [0; 4096];
         loop {
@@ -119,13 +97,6 @@ impl Sessions {
         match encode(answer) {
             Ok(bytes) => session.output.extend_from_slice(&bytes),
             Err(e) => tracing::error!("cannot encode the response to a client: {e}"),
-        }
-    }
-
-    /// The answer to who reads the metrics.
-    pub fn page(&mut self, id: u64, bytes: &[u8]) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.output.extend_from_slice(bytes);
         }
     }
 
@@ -184,28 +155,9 @@ impl Sessions {
 }
 
 impl Session {
-    fn heard(&mut self, bytes: &[u8]) -> Result<Option<ClientRequest>, ()> {
-        match &mut self.protocol {
-            Protocol::Frames(decoder) => {
-                decoder.push(bytes);
-                let request = decoder.next_message::<Request>();
-                let request = request
-                    .inspect_err(|e| tracing::warn!("disconnecting a client after an invalid request: {e}"));
-                Ok(request.map_err(drop)?.map(ClientRequest::Control))
-            }
-            Protocol::Http(head) => {
-                head.extend_from_slice(bytes);
-                if head.len() > HTTP_MAX {
-                    return Err(());
-                }
-                let end = head.windows(4).any(|w| w == b"\r\n\r\n") || head.windows(2).any(|w| w == b"\n\n");
-                let text = String::from_utf8_lossy(head);
-                let mut words = text.split_ascii_whitespace();
-                let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-                // Any other method gets the answer for a page that is not there.
-                let page = if method == "GET" { path.to_owned() } else { String::new() };
-                Ok(end.then_some(ClientRequest::Page(page)))
-            }
-        }
+    fn heard(&mut self, bytes: &[u8]) -> Result<Option<Request>, ()> {
+        self.decoder.push(bytes);
+        let request = self.decoder.next_message();
+        request.map_err(|e| tracing::warn!("disconnecting a client after an invalid request: {e}"))
     }
 }

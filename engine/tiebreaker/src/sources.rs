@@ -26,10 +26,8 @@ pub enum Source {
     Control,
     /// A client of the control socket.
     Session(u64),
-    /// Somebody connects for the metrics.
+    /// The HTTP server asks for the metrics.
     Metrics,
-    /// Who reads the metrics.
-    Reader(u64),
     /// A write of the state file has ended.
     Votes,
 }

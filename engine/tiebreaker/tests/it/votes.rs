@@ -448,8 +448,9 @@ fn metrics_are_served_and_strangers_are_not() {
     let answer = get(port, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
     let line = "palisade_tiebreaker_peer_connected{cluster=\"\",resource=\"metrics\",peer=\"n1\"} 0\n";
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(line), "{answer}");
+    assert!(get(port, "GET /metrics HTTP/1.1\r\n\r\n").contains(line), "a second scrape");
     assert!(get(port, "GET / HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404"));
-    assert_eq!(get(port, &"x".repeat(9000)), "", "a request without end is cut off");
+    assert!(get(port, &"x".repeat(9000)).starts_with("HTTP/1.1 431"), "a request without end is cut off");
     let closed = |from: &str, bytes: &[u8]| {
         let address = cluster.nodes[2].address();
         // The standard library cannot choose the address to call from.

@@ -9,15 +9,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Read;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use palisade_api::{call, holders, job};
+use palisade_http::{Limits, Listener, Request, Response, StatusCode};
 use palisade_node::intent::interrupted_layout;
 use palisade_node::message::for_wire;
 use palisade_node::tool::{self, POLL_INTERVAL};
@@ -29,14 +29,17 @@ use palisade_volume::config::size::parse;
 use palisade_volume::config::{is_local, load_layout};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tiny_http::{Header, Request, Response, Server};
 
 use crate::volume::{DEMOTE_TIMEOUT, create, list};
 
-/// Requests that are answered at a time: making a volume takes seconds.
-const THREADS: usize = 4;
-
-const BODY_BYTES_MAX: u64 = 1 << 20;
+const LIMITS: Limits = Limits {
+    connections: 256,
+    // Creating a volume takes seconds.
+    handlers: 4,
+    head_bytes: 16 << 10,
+    body_bytes: 1 << 20,
+    timeout: Duration::from_secs(30),
+};
 
 /// Run the volume plugin for Docker and Podman
 ///
@@ -73,21 +76,13 @@ struct PluginRequest {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let server = listen(&args.socket)?;
+    let listener = Listener::Unix(listen(&args.socket)?);
     let plugin = Plugin { args: args.clone(), changes: Mutex::new(()) };
-    std::thread::scope(|scope| {
-        for _ in 0..THREADS {
-            scope.spawn(|| {
-                while let Ok(request) = server.recv() {
-                    plugin.answer(request);
-                }
-            });
-        }
-    });
-    Ok(())
+    palisade_http::serve(listener, LIMITS, move |request| plugin.answer(request))
+        .with_context(|| format!("cannot listen on {}", args.socket.display()))
 }
 
-fn listen(path: &Path) -> Result<Server> {
+fn listen(path: &Path) -> Result<UnixListener> {
     let about = || format!("cannot listen on {}", path.display());
     let given = listenfd::ListenFd::from_env().take_unix_listener(0).with_context(about)?;
     let listener = match given {
@@ -109,7 +104,7 @@ fn listen(path: &Path) -> Result<Server> {
             listener
         }
     };
-    Server::from_listener(listener, None).map_err(anyhow::Error::from_boxed)
+    Ok(listener)
 }
 
 struct Plugin {
@@ -119,30 +114,22 @@ struct Plugin {
 }
 
 impl Plugin {
-    fn answer(&self, mut request: Request) {
-        let mut body = Vec::new();
-        let read = request.as_reader().take(BODY_BYTES_MAX).read_to_end(&mut body);
-        let params = match (read, body.trim_ascii().is_empty()) {
-            (Ok(_), true) => Ok(PluginRequest::default()),
-            (Ok(_), false) => serde_json::from_slice(&body).context("invalid request"),
-            (Err(e), _) => Err(e).context("cannot read the request"),
+    fn answer(&self, request: Request) -> Response {
+        let (head, body) = request.into_parts();
+        let params = match body.context("cannot read the request") {
+            Ok(body) if body.trim_ascii().is_empty() => Ok(PluginRequest::default()),
+            body => body.and_then(|body| serde_json::from_slice(&body).context("invalid request")),
         };
-        let answer = params.and_then(|params| self.execute(request.url(), &params));
+        let answer = params.and_then(|params| self.execute(head.uri.path(), &params));
         // Podman looks at the status alone, and for the reason only if that is an error.
         let (status, answer) = for_wire(answer).map_or_else(
             |why| {
-                errln!("palisade volume plugin: {} {why}", request.url());
-                (500, json!({ "Err": why }))
+                errln!("palisade volume plugin: {} {why}", head.uri.path());
+                (StatusCode::INTERNAL_SERVER_ERROR, json!({ "Err": why }))
             },
-            |answer| (200, answer),
+            |answer| (StatusCode::OK, answer),
         );
-        let json = "application/vnd.docker.plugins.v1.2+json";
-        let mut response = Response::from_string(answer.to_string()).with_status_code(status);
-        if let Ok(header) = Header::from_bytes("Content-Type", json) {
-            response.add_header(header);
-        }
-        // An engine that has gone needs no answer.
-        let _ = request.respond(response);
+        palisade_http::response(status, "application/vnd.docker.plugins.v1.2+json", answer.to_string())
     }
 
     fn execute(&self, call: &str, params: &PluginRequest) -> Result<Value> {

@@ -32,7 +32,7 @@ pub fn serve(at: SocketAddr) -> Result<()> {
     let listener = listener.with_context(|| format!("cannot listen on {at}"))?;
     let engines = Engines::new(STATUS_TIMEOUT);
     let shared = Mutex::new((Since::default(), None::<(Instant, Page)>));
-    http::serve(&listener, || {
+    http::serve(listener, move || {
         let asked = Instant::now();
         let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
         let (since, last) = &mut *shared;
@@ -45,8 +45,8 @@ pub fn serve(at: SocketAddr) -> Result<()> {
                 page
             }
         }
-    });
-    Ok(())
+    })
+    .with_context(|| format!("cannot listen on {at}"))
 }
 
 fn collect(engines: &Engines, since: &mut Since) -> Result<String> {
