@@ -199,18 +199,17 @@ impl IpAddress {
         }
     }
 
-    fn broadcast(&self, call: &Call, prefix: u8) -> Result<Option<IpAddr>> {
+    fn broadcast(&self, call: &Call, prefix: u8) -> Result<Option<Ipv4Addr>> {
         let IpAddr::V4(ip) = self.ip else { return Ok(None) };
         let hosts = (prefix < 31).then(|| Ipv4Addr::from_bits(u32::MAX >> prefix));
-        let broadcast = match call.get(&BROADCAST) {
+        Ok(match call.get(&BROADCAST) {
             None | Some("+") => hosts.map(|hosts| ip | hosts),
             Some("-") => hosts.map(|hosts| ip & !hosts),
             Some(text) => match text.parse() {
                 Ok(address) => Some(address),
                 Err(_) => fail!(Configured, "broadcast must be an IPv4 address, + or -, got \"{text}\""),
             },
-        };
-        Ok(broadcast.map(IpAddr::V4))
+        })
     }
 }
 

@@ -16,6 +16,7 @@
 //! | [`mounts`] | read the mount table |
 //! | [`multicall`] | dispatch on the name of the program |
 //! | `neighbours` | announce an IP address; find another host that has it |
+//! | `netlink` | send a request to the kernel, and collect its replies |
 //! | [`parallel`] | work on many items at a time, or in the background |
 //! | [`program`] | find a program: the system's, or one of ours |
 //! | [`ssh`] | run a command on another node |
@@ -41,6 +42,8 @@ pub mod mounts;
 pub mod multicall;
 #[cfg(feature = "neighbours")]
 pub mod neighbours;
+#[cfg(feature = "netlink")]
+pub mod netlink;
 pub mod parallel;
 pub mod program;
 pub mod ssh;
