@@ -14,6 +14,7 @@ use warnings;
 use Digest::SHA      ();
 use Fcntl            qw(LOCK_EX LOCK_NB O_RDONLY O_WRONLY SEEK_END SEEK_SET);
 use File::Path       ();
+use HTTP::Tiny       ();
 use IO::Handle       ();
 use IO::Socket::UNIX ();
 use JSON::PP         ();
@@ -49,7 +50,7 @@ use constant CHUNK_BYTES   => 1024 * 1024;
 # The size of a volume is a multiple of this.
 use constant BLOCK_BYTES => 4096;
 
-my $MANAGER_SOCKET = '/run/palisade/manager/api.sock';
+our $MANAGER_SOCKET = '/run/palisade/manager/api.sock';
 
 # Where `palisade volume snapshots attach` creates its links.
 my $SNAPSHOT_LINKS = '/dev/drbd/snapshots';
@@ -129,18 +130,33 @@ sub _connect {
     return IO::Socket::UNIX->new(Peer => $MANAGER_SOCKET) || die "cannot connect to $MANAGER_SOCKET: $!\n";
 }
 
-# Returns the body of the response: a job, or an error with a `code`. With HTTP/1.0, it ends with the connection.
+# HTTP::Tiny is part of Perl, but has no option for a unix socket.
+package PVE::Storage::Custom::PalisadePlugin::Client {
+    use parent -norequire, 'HTTP::Tiny';
+
+    sub _open_handle {
+        my ($self) = @_;
+        my $manager = PVE::Storage::Custom::PalisadePlugin::_connect();
+        return HTTP::Tiny::Handle->new(fh => $manager, timeout => $self->timeout);
+    }
+}
+
+# Returns the body of the response: a job, or an error with a `code`.
 sub _request {
     my ($method, $path, $body) = @_;
-    my ($manager, $text) = (_connect(), $body ? JSON::PP::encode_json($body) : '');
-    $manager->sockopt(Socket::SO_RCVTIMEO(), pack 'l!l!', REQUEST_TIMEOUT, 0);
-    my $head = "$method $path HTTP/1.0\r\npalisade-user: proxmox\r\ncontent-length: " . length $text;
-    local $SIG{PIPE} = 'IGNORE';
-    _write($manager, $MANAGER_SOCKET, "$head\r\n\r\n$text");
-    my (undef, $json) = split m/\r\n\r\n/, do { local $/; <$manager> } // '', 2;
-    my $answer = eval { JSON::PP::decode_json(_untainted($json // '')) };
-    die "the Palisade manager did not answer; see 'journalctl -u palisade-manager'\n" if ref $answer ne 'HASH';
-    return $answer;
+    my $client = PVE::Storage::Custom::PalisadePlugin::Client->new(
+        timeout         => REQUEST_TIMEOUT,
+        keep_alive      => 0,
+        default_headers => { 'palisade-user' => 'proxmox' },
+        map { $_ => undef } qw(proxy http_proxy https_proxy),
+    );
+    my $response = $client->request($method, "http://localhost$path", $body ? { content => JSON::PP::encode_json($body) } : {});
+    my $answer = eval { JSON::PP::decode_json(_untainted($response->{content} // '')) };
+    return $answer if ref $answer eq 'HASH';
+
+    # Status 599 stands for an exception, also for the one with which Proxmox VE stops a task.
+    my $cause = $response->{status} == 599 ? $response->{content} =~ s/\s+\z//r : "HTTP status $response->{status}";
+    die "the Palisade manager did not answer: $cause; see 'journalctl -u palisade-manager'\n";
 }
 
 # Runs a job to its end.
