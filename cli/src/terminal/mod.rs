@@ -46,7 +46,7 @@ impl Ui for Terminal {
         self.print_message(prompt);
         let mut line = Vec::new();
         io::stdin().lock().take(ANSWER_BYTES_MAX).read_until(b'\n', &mut line)?;
-        Ok(String::from_utf8_lossy(&line).into_owned())
+        String::from_utf8(line).map_err(io::Error::other)
     }
 
     fn input(&self, bytes_max: u64) -> io::Result<Vec<u8>> {

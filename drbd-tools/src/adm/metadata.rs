@@ -23,7 +23,7 @@ pub fn create_md(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<
     let max_peers = match request.scanned.flag("max-peers") {
         Some(text) => text.to_owned(),
         // `palisade volume add-replica` counts on the spare slots.
-        None if std::fs::read_to_string(target.view.at.file())
+        None if palisade_conf::text::read(target.view.at.file())
             .is_ok_and(|text| edit::is_generated(&text)) =>
         {
             PEERS_MAX.to_string()

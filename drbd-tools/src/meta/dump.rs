@@ -66,8 +66,10 @@ fn read_dump(name: Option<&str>, version: Version) -> Result<ParsedDump, Failure
             .read_to_end(&mut bytes),
         None => std::io::stdin().lock().take(DUMP_BYTES_MAX).read_to_end(&mut bytes),
     };
-    let text = read.and_then(|_| palisade_conf::text::utf8(bytes));
-    let text = text.map_err(|e| wrong(format!("Cannot read the dump: {e}.")))?;
+    let text = read.and_then(|_| palisade_conf::text::decode(&bytes));
+    let text = text.map_err(|e| {
+        wrong(format!("Cannot read the dump from {}: {e}.", name.unwrap_or("standard input")))
+    })?;
     parse_dump(&text, version).map_err(|e| wrong(e.to_string()))
 }
 

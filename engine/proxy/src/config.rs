@@ -26,11 +26,11 @@ struct Config {
 pub fn host(file: Option<&Path>, peer: IpAddr) -> Result<Option<String>> {
     let path = file.unwrap_or(Path::new(FILE));
     let at = || path.display().to_string();
-    let text = match palisade_conf::text::bytes(path, BYTES_MAX) {
+    let text = match palisade_conf::text::read_text(path, BYTES_MAX) {
         Err(e) if e.kind() == ErrorKind::NotFound && file.is_none() => return Ok(None),
-        read => read.and_then(palisade_conf::text::decode).with_context(at)?,
+        read => read.with_context(at)?,
     };
-    let config: Config = toml::from_slice(&text).with_context(at)?;
+    let config: Config = toml::from_str(&text).with_context(at)?;
     let Some(mut hosts) = config.tls else { return Ok(None) };
     let missing =
         || format!("{}: [tls] has no host name for the peer proxy; add: \"{peer}\" = \"HOST\"", at());

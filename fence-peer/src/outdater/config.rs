@@ -173,8 +173,10 @@ mod tests {
         let config = Config::load(&path).unwrap().unwrap();
         assert_eq!(config.peers["bob"], ["10.9.0.2:7794".parse().unwrap()]);
         assert_eq!((config.node.as_deref(), config.listen.len()), (Some("alice"), 1));
-        std::fs::write(&path, format!("\u{feff}{}", example.replace('\n', "\r"))).unwrap();
+        std::fs::write(&path, format!("\u{feff}{}", example.replace('\n', "\r\n"))).unwrap();
         assert_eq!(Config::load(&path).unwrap().unwrap().peers, config.peers, "saved in another form");
+        std::fs::write(&path, example.replace('\n', "\r")).unwrap();
+        assert!(Config::load(&path).unwrap_err().to_string().contains("carriage return"));
         std::fs::write(&path, "listen = [\"[fe80::1%lo]:7794\", \"[fe80::1%1]:7794\"]\n").unwrap();
         let linked = Config::load(&path).unwrap().unwrap().listen;
         assert!(linked.iter().all(|a| matches!(a, SocketAddr::V6(v6) if v6.scope_id() == 1)), "{linked:?}");

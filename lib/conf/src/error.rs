@@ -131,8 +131,6 @@ pub enum Problem {
          include '{path}' from an outer file."
     )]
     IncludeTooDeep { at: Loc, path: String, limit: usize },
-    #[error("{at}: invalid UTF-8 in a quoted string; save the file as UTF-8.")]
-    NotUtf8 { at: Loc },
     #[error("{at}: Token too long >>>{text}<<<")]
     TokenTooLong { at: Loc, text: Shown },
     #[error("{at}: Double quoted string too long >>>{text}...<<<")]

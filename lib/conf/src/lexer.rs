@@ -29,7 +29,7 @@ pub(crate) enum Kind {
 
 pub(crate) struct Token<'t> {
     pub kind: Kind,
-    /// Owned only where it differs from the bytes of the file: with backslashes, or not in UTF-8.
+    /// Owned only where it differs from the bytes of the file: with backslashes.
     pub text: Cow<'t, str>,
     pub line: u32,
 }
@@ -47,9 +47,7 @@ impl Token<'_> {
 
 /// Reads the text of one file.
 pub(crate) struct Lexer<'t> {
-    bytes: &'t [u8],
-    /// The same if all of it is UTF-8: then no token has to be looked at for that.
-    utf8: Option<&'t str>,
+    text: &'t str,
     /// Bytes of the last token, quotes included.
     pub span: Range<usize>,
     pub line: u32,
@@ -57,8 +55,8 @@ pub(crate) struct Lexer<'t> {
 }
 
 impl<'t> Lexer<'t> {
-    pub fn new(file: Arc<FileName>, bytes: &'t [u8]) -> Self {
-        Self { bytes, utf8: std::str::from_utf8(bytes).ok(), span: 0..0, line: 1, file }
+    pub fn new(file: Arc<FileName>, text: &'t str) -> Self {
+        Self { text, span: 0..0, line: 1, file }
     }
 
     pub fn loc(&self, line: u32) -> Loc {
@@ -67,16 +65,13 @@ impl<'t> Lexer<'t> {
 
     /// Bytes of the last token, counted from the start of its line.
     pub fn columns(&self) -> Range<usize> {
-        let before = self.bytes.get(..self.span.start).unwrap_or_default();
+        let before = self.text.as_bytes().get(..self.span.start).unwrap_or_default();
         let start = before.iter().rev().take_while(|byte| **byte != b'\n').count();
         start..start + self.span.len()
     }
 
-    fn part(&self, span: Range<usize>) -> Cow<'t, str> {
-        match self.utf8.and_then(|text| text.get(span.clone())) {
-            Some(text) => Cow::Borrowed(text),
-            None => String::from_utf8_lossy(self.bytes.get(span).unwrap_or_default()),
-        }
+    fn part(&self, span: Range<usize>) -> &'t str {
+        self.text.get(span).unwrap_or_default()
     }
 
     /// Moves behind blanks and comments; the next byte.
@@ -84,14 +79,14 @@ impl<'t> Lexer<'t> {
     fn skip_blanks(&mut self) -> Option<u8> {
         let mut at = self.span.end;
         let found = loop {
-            match self.bytes.get(at) {
+            match self.text.as_bytes().get(at) {
                 Some(b' ' | b'\t' | b'\r') => at += 1,
                 Some(b'\n') => {
                     self.line = self.line.saturating_add(1);
                     at += 1;
                 }
                 Some(b'#') => {
-                    let rest = self.bytes.get(at..).unwrap_or_default();
+                    let rest = self.text.as_bytes().get(at..).unwrap_or_default();
                     at += rest.iter().position(|&byte| byte == b'\n').unwrap_or(rest.len());
                 }
                 found => break found.copied(),
@@ -116,7 +111,7 @@ impl<'t> Lexer<'t> {
     /// The next token; [`Kind::End`] again and again at the end.
     pub fn next(&mut self) -> Result<Token<'t>, Box<Problem>> {
         let first = self.skip_blanks();
-        let rest = self.bytes.get(self.span.start..).unwrap_or_default();
+        let rest = self.text.as_bytes().get(self.span.start..).unwrap_or_default();
         // Most tokens are words that cannot be anything else.
         if first.is_some_and(|first| is_word(first) && !first.is_ascii_digit() && first != b'.') {
             let length = word_length(rest);
@@ -141,26 +136,25 @@ impl<'t> Lexer<'t> {
 
     fn token(&mut self, kind: Kind, length: usize) -> Token<'t> {
         self.span.end = self.span.start + length;
-        Token { kind, text: self.part(self.span.clone()), line: self.line }
+        Token { kind, text: Cow::Borrowed(self.part(self.span.clone())), line: self.line }
     }
 
     fn quoted(&mut self) -> Result<Token<'t>, Problem> {
         let start = self.span.start;
         // It may be a secret, so it stays out of `Debug`.
         let shown = |end: usize| {
-            let raw = self.bytes.get(start..end.min(start + 20)).unwrap_or_default();
-            Shown::new(&String::from_utf8_lossy(raw), true)
+            Shown::new(self.part(start..self.text.floor_char_boundary(end.min(start + 20))), true)
         };
         let mut at = start + 1;
         let mut length = 0_usize;
         let mut escaped = false;
         loop {
-            let step = match self.bytes.get(at) {
+            let step = match self.text.as_bytes().get(at) {
                 Some(b'"') => break,
                 Some(b'\\') => 2,
                 _ => 1,
             };
-            if let None | Some(b'\n') = self.bytes.get(at + step - 1) {
+            if let None | Some(b'\n') = self.text.as_bytes().get(at + step - 1) {
                 return Err(Problem::UnterminatedString { at: self.loc(self.line), text: shown(at + step) });
             }
             escaped |= step == 2;
@@ -170,22 +164,17 @@ impl<'t> Lexer<'t> {
                 return Err(Problem::StringTooLong { at: self.loc(self.line), text: shown(at) });
             }
         }
-        let raw = self.bytes.get(start + 1..at).unwrap_or_default();
-        let text = match self.utf8.and_then(|text| text.get(start + 1..at)) {
-            Some(text) if !escaped => Some(Cow::Borrowed(text)),
-            _ => String::from_utf8(unescaped(raw)).ok().map(Cow::Owned),
-        };
-        let Some(text) = text else { return Err(Problem::NotUtf8 { at: self.loc(self.line) }) };
+        let raw = self.part(start + 1..at);
+        let text = if escaped { Cow::Owned(unescaped(raw)) } else { Cow::Borrowed(raw) };
         self.span.end = at + 1;
         Ok(Token { kind: Kind::Quoted, text, line: self.line })
     }
 }
 
-/// Without the backslashes that stand for the byte behind them.
-fn unescaped(raw: &[u8]) -> Vec<u8> {
-    let mut bytes = raw.iter();
-    let next =
-        || bytes.next().map(|&byte| if byte == b'\\' { bytes.next().copied().unwrap_or(byte) } else { byte });
+/// Without the backslashes that stand for the character behind them.
+fn unescaped(raw: &str) -> String {
+    let mut chars = raw.chars();
+    let next = || chars.next().map(|c| if c == '\\' { chars.next().unwrap_or(c) } else { c });
     std::iter::from_fn(next).collect()
 }
 
@@ -220,7 +209,7 @@ fn word_length(text: &[u8]) -> usize {
     text.iter().position(|&byte| !is_word(byte)).unwrap_or(text.len())
 }
 
-/// Length of the character at the start of `text`, one byte if it is not UTF-8.
+/// Length of the character at the start of `text`.
 fn utf8_length(text: &[u8]) -> usize {
     (1..=4)
         .find(|&length| text.get(..length).is_some_and(|bytes| std::str::from_utf8(bytes).is_ok()))
@@ -398,7 +387,7 @@ mod tests {
 
     fn all(text: &str) -> Vec<(Kind, String)> {
         let file = Arc::new(FileName::new("x", "x"));
-        let mut lexer = Lexer::new(file, text.as_bytes());
+        let mut lexer = Lexer::new(file, text);
         let mut tokens = Vec::new();
         loop {
             let token = lexer.next().unwrap();

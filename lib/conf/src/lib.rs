@@ -69,12 +69,17 @@ const LEFT_OUT_MAX: usize = 64;
 /// file count as needed, which does no harm.
 fn is_about_others(wanted: &[&str], path: &str, source: &dyn Source) -> bool {
     const WIDE: [&str; 3] = ["common", "global", "include"];
-    let text = match source::text(source, path) {
-        Ok(text) => text,
+    let bytes = match source.read(path) {
+        Ok(bytes) if bytes.len() <= source::FILE_SIZE_MAX => bytes,
+        Ok(_) => return false,
         Err(error) => return error.kind() == std::io::ErrorKind::IsADirectory,
     };
-    let text = String::from_utf8_lossy(&text);
-    let code = text.lines().filter_map(|line| line.split('#').next());
+    // A file that cannot be decoded is never loaded. Its ASCII words still show whom it concerns, unless NULs divide them.
+    let text = text::decode(&bytes).unwrap_or_else(|_| bytes.iter().copied().map(char::from).collect());
+    if text.contains('\0') {
+        return false;
+    }
+    let code = text.split(['\n', '\r']).filter_map(|line| line.split('#').next());
     let mut named = code.clone().flat_map(|line| line.split("resource").skip(1)).map(str::trim_start);
     let is_wanted = |rest: &str| wanted.iter().any(|name| rest.trim_start_matches('"').starts_with(name));
     !named.any(is_wanted)
@@ -147,7 +152,9 @@ impl Config {
             let known = left_out.len();
             for problem in error.problems() {
                 let file = match problem {
-                    Problem::IsDirectory { path } => Some(source.canonical(path)),
+                    Problem::IsDirectory { path } | Problem::NoText { path, .. } => {
+                        Some(source.canonical(path))
+                    }
                     _ => problem.at().map(|at| at.resolved().file().to_owned()),
                 };
                 if let Some(file) = file.filter(|file| !left_out.iter().any(|(known, _)| known == file))

@@ -27,14 +27,12 @@ pub trait Source {
     fn canonical(&self, path: &str) -> String;
 }
 
-/// The text of a file of the configuration, however it was saved. One that is too large comes as it is, cut off behind
-/// [`FILE_SIZE_MAX`].
+/// The text of a file of the configuration.
 ///
 /// # Errors
-/// As [`Source::read`] and [`text::decode`].
-pub fn text(source: &dyn Source, path: &str) -> io::Result<Vec<u8>> {
-    let bytes = source.read(path)?;
-    if bytes.len() > FILE_SIZE_MAX { Ok(bytes) } else { text::decode(bytes) }
+/// As [`Source::read`] and [`text::decode`]; [`io::ErrorKind::FileTooLarge`] above [`FILE_SIZE_MAX`].
+pub fn text(source: &dyn Source, path: &str) -> io::Result<String> {
+    text::decode_up_to(&source.read(path)?, FILE_SIZE_MAX as u64)
 }
 
 /// The real file system.

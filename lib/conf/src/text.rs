@@ -1,62 +1,44 @@
-//! Text files as people save them: the one place where a file that somebody wrote becomes text.
+//! The one place where a file that a user wrote becomes text: UTF-8, or UTF-16 after a byte order mark.
 //!
-//! Editors put a byte order mark in front, save in UTF-16, and end lines with CR alone. All of that gives what the
-//! plain file gives.
+//! It never guesses, and never replaces a byte. What it cannot decode is refused.
 
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::source::FILE_SIZE_MAX;
+
 /// Timeout for reading a pipe, which may have no writer.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-
-/// The bytes of a file as UTF-8 with lines that end in LF or CR LF. Bytes that are no UTF-8 stay as they are: what they
-/// mean is up to whoever reads the text.
+/// The text of a file, without its byte order mark. Its lines end in LF or CR LF.
 ///
 /// # Errors
-/// [`ErrorKind::InvalidData`] with a clause that says what is wrong, if a file in UTF-16 is damaged.
-pub fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err(wrong("UTF-32 is not supported; save the file as UTF-8"));
-        }
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // Without a mark: the first character is one of ASCII, and no text has a zero byte.
-        [first, 0, ..] if *first != 0 => utf16(&bytes, u16::from_le_bytes)?,
-        [0, second, ..] if *second != 0 => utf16(&bytes, u16::from_be_bytes)?,
-        _ if bytes.starts_with(UTF8_MARK) => bytes.get(UTF8_MARK.len()..).unwrap_or_default().to_vec(),
-        _ => bytes,
+/// [`ErrorKind::InvalidData`] with the cause, the line and the remedy. The caller adds the name of the file.
+#[expect(clippy::disallowed_methods, reason = "the one place")]
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let refuse = |at: usize, cause: &str, remedy: &str| {
+        let line = 1 + text[..at].matches('\n').count();
+        Err(io::Error::new(ErrorKind::InvalidData, format!("{cause} (line {line}); save the file {remedy}")))
     };
-    Ok(with_line_feeds(text))
-}
-
-fn wrong(what: &str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, what.to_owned())
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
-    let damaged = || wrong("invalid UTF-16; save the file as UTF-8");
-    let (pairs, []) = bytes.as_chunks() else { return Err(damaged()) };
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    String::from_utf16(&units).map(String::into_bytes).map_err(|_| damaged())
-}
-
-/// CR alone becomes LF.
-fn with_line_feeds(mut text: Vec<u8>) -> Vec<u8> {
-    let mut at = 0;
-    while let Some(found) = text.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == b'\r')) {
-        at += found + 1;
-        if text.get(at) != Some(&b'\n')
-            && let Some(byte) = text.get_mut(at - 1)
-        {
-            *byte = b'\n';
-        }
+    if let Some(at) = text.find('\0') {
+        return refuse(
+            at,
+            "NUL byte, as in binary data, UTF-32 or UTF-16 without a byte order mark",
+            "as UTF-8",
+        );
     }
-    text
+    if is_malformed {
+        let at = text.find(char::REPLACEMENT_CHARACTER).unwrap_or(0);
+        return refuse(at, &format!("invalid {}", encoding.name()), "as UTF-8");
+    }
+    // No parser ends a line there, so a comment would swallow the rest of the file.
+    if let Some((at, _)) = text.match_indices('\r').find(|(at, _)| !text[*at..].starts_with("\r\n")) {
+        return refuse(at, "carriage return without a line feed", "with LF or CR LF line endings");
+    }
+    Ok(text.into_owned())
 }
 
 /// Up to `bytes_max` and one more of the bytes of a file. A pipe is read as well, if somebody writes to it.
@@ -73,21 +55,21 @@ fn bytes_within(path: &Path, bytes_max: u64, timeout: Duration) -> io::Result<Ve
         return Err(ErrorKind::IsADirectory.into());
     }
     if metadata.is_file() {
-        return read(path, bytes_max, metadata.len());
+        return read_up_to(path, bytes_max, metadata.len());
     }
     // Opening a pipe waits for the other end. The thread is left behind where that does not come.
     let (sender, answer) = mpsc::sync_channel(1);
     let pipe = path.to_owned();
     std::thread::Builder::new().spawn(move || {
         // This fails if the caller has given up.
-        let _ = sender.send(read(&pipe, bytes_max, 0));
+        let _ = sender.send(read_up_to(&pipe, bytes_max, 0));
     })?;
     answer.recv_timeout(timeout).unwrap_or_else(|_| {
         Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for a process to write to the pipe"))
     })
 }
 
-fn read(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
+fn read_up_to(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
     let limit = bytes_max.saturating_add(1);
     // One byte more than the file has, so that its end is seen without growing.
     let mut bytes = Vec::with_capacity(usize::try_from(expected.min(limit)).unwrap_or(0) + 1);
@@ -98,29 +80,27 @@ fn read(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
 /// The text of a file of settings.
 ///
 /// # Errors
-/// As [`bytes`] and [`decode`]; [`ErrorKind::FileTooLarge`] above `bytes_max`, [`ErrorKind::InvalidData`] for what is
-/// no UTF-8.
+/// As [`bytes`] and [`decode`]; [`ErrorKind::FileTooLarge`] above `bytes_max`.
 pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let bytes = bytes(path, bytes_max)?;
+    decode_up_to(&bytes(path, bytes_max)?, bytes_max)
+}
+
+/// [`read_text`] with the size limit of a resource file.
+///
+/// # Errors
+/// As [`read_text`].
+pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
+    read_text(path.as_ref(), FILE_SIZE_MAX as u64)
+}
+
+pub(crate) fn decode_up_to(bytes: &[u8], bytes_max: u64) -> io::Result<String> {
     if bytes.len() as u64 > bytes_max {
         return Err(io::Error::new(
             ErrorKind::FileTooLarge,
             format!("file is larger than {bytes_max} bytes"),
         ));
     }
-    utf8(bytes)
-}
-
-/// As [`decode`], for what has to be UTF-8.
-///
-/// # Errors
-/// [`ErrorKind::InvalidData`] with a clause that names the line.
-pub fn utf8(bytes: Vec<u8>) -> io::Result<String> {
-    String::from_utf8(decode(bytes)?).map_err(|error| {
-        let before = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        wrong(&format!("invalid UTF-8 (line {line}); save the file as UTF-8"))
-    })
+    decode(bytes)
 }
 
 #[cfg(test)]
@@ -134,23 +114,35 @@ mod tests {
     }
 
     #[test]
-    fn every_form_of_a_file_gives_its_text() {
+    fn a_byte_order_mark_is_honoured() {
+        let marked = format!("\u{feff}{PLAIN}");
         let forms = [
-            PLAIN.as_bytes().to_vec(),
-            [UTF8_MARK, PLAIN.as_bytes()].concat(),
-            PLAIN.replace('\n', "\r").into_bytes(),
-            utf16_bytes(&format!("\u{feff}{PLAIN}"), u16::to_le_bytes),
-            utf16_bytes(&format!("\u{feff}{PLAIN}"), u16::to_be_bytes),
-            utf16_bytes(PLAIN, u16::to_le_bytes),
-            utf16_bytes(PLAIN, u16::to_be_bytes),
+            PLAIN.into(),
+            utf16_bytes(&marked, u16::to_le_bytes),
+            utf16_bytes(&marked, u16::to_be_bytes),
+            marked.into(),
         ];
         for form in forms {
-            assert_eq!(decode(form.clone()).unwrap(), PLAIN.as_bytes(), "{form:?}");
+            assert_eq!(decode(&form).unwrap(), PLAIN, "{form:?}");
         }
-        let dos = PLAIN.replace('\n', "\r\n").into_bytes();
-        assert_eq!(decode(dos.clone()).unwrap(), dos, "the languages take CR LF");
-        assert_eq!(decode(b"caf\xe9".to_vec()).unwrap(), b"caf\xe9");
-        assert_eq!(decode(Vec::new()).unwrap(), b"");
+        for unchanged in [&PLAIN.replace('\n', "\r\n"), "", "\u{fffd}"] {
+            assert_eq!(decode(unchanged.as_bytes()).unwrap(), unchanged);
+        }
+    }
+
+    #[test]
+    fn nothing_is_guessed() {
+        for (form, cause) in [
+            (PLAIN.replace('\n', "\r").into_bytes(), "carriage return without a line feed (line 1); save"),
+            (b"a\r\nb\r".into(), "carriage return without a line feed (line 2); save"),
+            (utf16_bytes(PLAIN, u16::to_le_bytes), "UTF-16 without a byte order mark (line 1); save"),
+            (utf16_bytes(PLAIN, u16::to_be_bytes), "UTF-16 without a byte order mark (line 1); save"),
+            (b"a\n# b\0\n".into(), "NUL byte"),
+            (b"caf\xe9".into(), "invalid UTF-8 (line 1); save the file as UTF-8"),
+        ] {
+            let error = decode(&form).unwrap_err();
+            assert!(error.kind() == ErrorKind::InvalidData && error.to_string().contains(cause), "{error}");
+        }
     }
 
     #[test]
@@ -173,7 +165,7 @@ mod tests {
     #[test]
     fn a_damaged_file_is_named_so() {
         for bad in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8", b"\xff\xfe\x00\x00a\x00\x00\x00"] {
-            let error = decode(bad.to_vec()).unwrap_err();
+            let error = decode(bad).unwrap_err();
             assert!(error.to_string().contains("save the file as UTF-8"), "{error}");
         }
         let dir = tempfile::tempdir().unwrap();

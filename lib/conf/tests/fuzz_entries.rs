@@ -7,18 +7,23 @@ mod conf_check;
 #[path = "../../../fuzz/entries/conf_grammar.rs"]
 mod conf_grammar;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use nix::time::ClockId;
 use palisade_conf::Config;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 const INPUTS: usize = 1000;
-/// Wall time of one input, with a margin for a busy machine.
+/// CPU time of one input.
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// Peak memory of the whole process, which is why this file has one test.
 const MEMORY_KIB_MAX: u64 = 64 << 10;
+
+fn cpu_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap().into()
+}
 
 #[test]
 fn generated_configurations_do_no_harm_and_many_load() {
@@ -28,9 +33,9 @@ fn generated_configurations_do_no_harm_and_many_load() {
     let mut loaded = 0;
     for _ in 0..INPUTS {
         let text = conf_grammar::configuration(&choices.new_tree(&mut runner).unwrap().current());
-        let started = Instant::now();
+        let started = cpu_time();
         conf_check::check(&files, text.as_bytes());
-        assert!(started.elapsed() < TIME_MAX, "{text}");
+        assert!(cpu_time() - started < TIME_MAX, "{text}");
         let config = Config::load(conf_check::MAIN, &files.clone().with(conf_check::MAIN, text));
         loaded += usize::from(config.is_ok_and(|config| !config.resources().is_empty()));
     }

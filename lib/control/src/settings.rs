@@ -164,13 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_however_it_was_saved() {
+    fn a_file_is_decoded_or_refused() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("palisade.toml");
-        for text in ["\u{feff}engine = \"kernel\"\r\n", "# kernel\rengine = \"kernel\"\r"] {
-            std::fs::write(&file, text).unwrap();
-            assert_eq!(Settings::load_from(&file).unwrap().engine, Some(Engine::Kernel), "{text:?}");
-        }
+        std::fs::write(&file, "\u{feff}engine = \"kernel\"\r\n").unwrap();
+        assert_eq!(Settings::load_from(&file).unwrap().engine, Some(Engine::Kernel));
+        std::fs::write(&file, "# kernel\rengine = \"kernel\"\r").unwrap();
+        let error = palisade_os::error::report(&Settings::load_from(&file).unwrap_err());
+        assert!(error.contains("palisade.toml") && error.contains("carriage return"), "{error}");
     }
 
     #[test]

@@ -21,9 +21,13 @@ pub fn user_file(resource: &str) -> PathBuf {
 /// The file does not name the user, or cannot be read.
 pub fn check_user(resource: &str, user: u32) -> io::Result<()> {
     let path = user_file(resource);
-    if std::fs::read_to_string(&path).is_ok_and(|text| {
-        text.trim_start_matches('\u{feff}').lines().any(|line| line.trim().parse() == Ok(user))
-    }) {
+    let users = match crate::text::read(&path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(|e| {
+            io::Error::other(format!("user {user} has no access: cannot read {}: {e}", path.display()))
+        })?,
+    };
+    if users.lines().any(|line| line.trim().parse() == Ok(user)) {
         return Ok(());
     }
     Err(io::Error::other(format!(

@@ -1,5 +1,6 @@
-//! The own certificate and its private key, from PEM files as people save them, or from keyrings.
+//! The own certificate and its private key, from PEM files or from keyrings.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 
 use crate::certificate::Certificate;
 use crate::keyring;
-use crate::paths::{Fault, Files, Keys, contents};
+use crate::paths::{Fault, Files, Keys};
 
 /// What OpenSSL and GnuTLS write into an encrypted key, in either form.
 const ENCRYPTED: [&str; 2] = ["ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"];
@@ -80,8 +81,8 @@ impl Identity {
 /// # Errors
 /// It cannot be read, or has none.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fault> {
-    let text = contents(path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem(&text)).collect();
+    let text = pem(path)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let found = found.map_err(|e| Fault(format!("cannot parse {}: {e}", path.display())))?;
     if found.is_empty() {
         let what = "contains no PEM certificate ('-----BEGIN CERTIFICATE-----')";
@@ -93,13 +94,16 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fault> 
     Ok(found)
 }
 
-/// A byte order mark is not part of the first line.
-fn pem(text: &str) -> &[u8] {
-    text.trim_start_matches('\u{feff}').as_bytes()
+fn pem(path: &Path) -> Result<String, Fault> {
+    palisade_conf::text::read(path).map_err(|e| {
+        // It may be DER.
+        let format = if e.kind() == ErrorKind::InvalidData { ", in PEM format" } else { "" };
+        Fault(format!("cannot read {}: {e}{format}", path.display()))
+    })
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Fault> {
-    let text = contents(path)?;
+    let text = pem(path)?;
     if ENCRYPTED.iter().any(|mark| text.contains(mark)) {
         let path = path.display();
         return Err(Fault(format!(
@@ -107,7 +111,7 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Fault> {
              'openssl pkey -in {path} -out NEW', then replace it with NEW (mode 0600)"
         )));
     }
-    PrivateKeyDer::from_pem_slice(pem(&text)).map_err(|_| {
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
         let what = "contains no PEM private key ('-----BEGIN PRIVATE KEY-----')";
         Fault(format!("{} {what}", path.display()))
     })
@@ -118,8 +122,9 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Fault> {
 /// # Errors
 /// It cannot be read, or has none.
 pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, Fault> {
-    let text = contents(path)?;
-    let sections: Result<Vec<(SectionKind, Vec<u8>)>, _> = PemObject::pem_slice_iter(pem(&text)).collect();
+    let text = pem(path)?;
+    let sections: Result<Vec<(SectionKind, Vec<u8>)>, _> =
+        PemObject::pem_slice_iter(text.as_bytes()).collect();
     let sections = sections.map_err(|e| Fault(format!("cannot parse {}: {e}", path.display())))?;
     let lists = sections.into_iter().filter(|(kind, _)| matches!(kind, SectionKind::Crl));
     let lists: Vec<Vec<u8>> = lists.map(|(_, der)| der).collect();

@@ -1,15 +1,13 @@
 //! The files that `tlshd` reads, by its own configuration. Administrators of kernel clusters have them already.
 
-use std::fs;
-use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+
+use palisade_conf::text;
 
 /// Where `tlshd` has its configuration, in the order in which it looks.
 pub const CONFIGURATIONS: [&str; 2] = ["/etc/tlshd.conf", "/etc/tlshd/config"];
 /// Names another file than those.
 pub const VARIABLE: &str = "PALISADE_TLS_CONFIG";
-/// No file that is read here is so large.
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Why the own side of a connection cannot be set up. Each text names the file or key, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,10 +78,10 @@ impl CertPaths {
     /// # Errors
     /// It cannot be read.
     pub fn read(path: &Path) -> Result<Self, Fault> {
-        let text = contents(path)?;
+        let text = text::read(path).map_err(|e| Fault(format!("cannot read {}: {e}", path.display())))?;
         let mut paths = Self { path: path.to_owned(), ..Self::default() };
         let mut section = "";
-        for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+        for line in text.lines().map(str::trim) {
             section = section_name(line).unwrap_or(section);
             let files = match section {
                 "authenticate.client" => &mut paths.client,
@@ -107,10 +105,11 @@ impl CertPaths {
 }
 
 /// The first file that names a certificate, else the first that exists. The template that a package left must not
-/// hide the file that was filled in.
+/// hide the file that was filled in. One that cannot be read may name a certificate, so it is not skipped.
 fn in_effect(paths: [&Path; 2]) -> Option<&Path> {
     let is_filled = |path: &&Path| {
-        CertPaths::read(path).is_ok_and(|read| read.client.certificate.or(read.server.certificate).is_some())
+        CertPaths::read(path)
+            .map_or(path.exists(), |read| read.client.certificate.or(read.server.certificate).is_some())
     };
     paths.into_iter().find(is_filled).or_else(|| paths.into_iter().find(|path| path.exists()))
 }
@@ -121,23 +120,10 @@ pub fn section_name(line: &str) -> Option<&str> {
     Some(line.trim().strip_prefix('[')?.strip_suffix(']')?.trim())
 }
 
-/// The text of a file.
-///
-/// # Errors
-/// A sentence that names it.
-pub fn contents(path: &Path) -> Result<String, Fault> {
-    let read = || -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 == FILE_BYTES_MAX { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(bytes) }
-    };
-    let bytes = read().map_err(|e| Fault(format!("cannot read {}: {e}", path.display())))?;
-    // What is not text in a PEM file is outside of what counts.
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -173,5 +159,9 @@ mod tests {
             fs::write(path, "[authenticate.client]\nx509.certificate=/a\n").unwrap();
             assert_eq!(chosen().as_ref(), Some(path));
         }
+        fs::write(&first, b"[authenticate.client]\nx509.certificate=/caf\xe9\n").unwrap();
+        assert_eq!(chosen().as_ref(), Some(&first));
+        let error = CertPaths::read(&first).unwrap_err().to_string();
+        assert!(error.ends_with("/first: invalid UTF-8 (line 2); save the file as UTF-8"), "{error}");
     }
 }

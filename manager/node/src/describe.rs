@@ -55,8 +55,8 @@ pub fn describe(only: Option<&str>) -> Result<Description> {
     for resource in config.iter().flat_map(palisade_conf::Config::resources).filter(|one| is_asked(&one.name))
     {
         let (name, path) = (resource.name.to_string(), resource.at.file());
-        let text = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
-        let part = match configured(&name, &String::from_utf8_lossy(&text), cib.as_ref()) {
+        let text = palisade_conf::text::read(path).with_context(|| format!("cannot read {path}"))?;
+        let part = match configured(&name, &text, cib.as_ref()) {
             _ if leftover::is_here(&name, &deletions) => {
                 let host = palisade_os::hostname();
                 bare(Some(Resource::Unsettled(format!("{host}: {}", leftover::describe(&name, &host)))))

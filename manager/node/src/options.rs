@@ -100,9 +100,9 @@ fn find(key: &str) -> Result<&'static OptionSpec> {
 }
 
 fn read_secret() -> Result<String> {
-    let read = || anyhow::Ok(String::from_utf8(palisade_ui::input(SECRET_BYTES_MAX)?)?);
-    let text = read().context("cannot read the secret from standard input")?;
-    let secret = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let text = palisade_ui::input(SECRET_BYTES_MAX).and_then(|bytes| palisade_conf::text::decode(&bytes));
+    let text = text.context("cannot read the secret from standard input")?;
+    let secret = text.trim_end_matches(['\r', '\n']);
     if secret.is_empty() { Err(anyhow!("standard input has no secret")) } else { Ok(secret.to_owned()) }
 }
 

@@ -192,7 +192,7 @@ fn initial_sync(name: &str, assume_clean: bool) -> Result<()> {
         return tool::drbdadm(&["new-current-uuid", "--clear-bitmap", &volume]).map(drop);
     }
     tool::drbdadm(&["primary", "--force", name])?;
-    tool::demote(name)
+    tool::demote_within(name, tool::NEW_DEVICE_TIMEOUT)
 }
 
 /// The file of a volume, and what it says.
@@ -201,7 +201,7 @@ pub fn file(name: &str) -> Result<(PathBuf, String)> {
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let path =
         PathBuf::from(resource.with_context(|| format!("resource '{name}' is not configured"))?.at.file());
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = palisade_conf::text::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     Ok((path, text))
 }
 

@@ -57,7 +57,7 @@ fn identity(layout: &Layout) -> Option<String> {
 }
 
 fn local_identity(name: &str) -> Option<String> {
-    edit::identity(name, &std::fs::read_to_string(inventory::file_of(name)).ok()?).map(str::to_owned)
+    edit::identity(name, &palisade_conf::text::read(inventory::file_of(name)).ok()?).map(str::to_owned)
 }
 
 /// A new entry for a volume.

@@ -94,16 +94,20 @@ fn without_a_configuration_root_gets_mail_as_ever() {
 
 /// Whatever line ends an editor writes, no sink becomes part of a comment.
 #[test]
-fn the_file_is_read_however_it_was_saved() {
+fn the_file_is_decoded_or_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify.toml");
     let text = "# who hears\n[[sink]]\nname='a'\ntype='syslog'\n";
     let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for form in [text.into(), text.replace('\n', "\r").into_bytes(), format!("\u{feff}{text}").into(), utf16]
+    for form in
+        [text.into(), text.replace('\n', "\r\n").into_bytes(), format!("\u{feff}{text}").into(), utf16]
     {
         std::fs::write(&path, &form).unwrap();
         assert_eq!(Config::load(&path).unwrap().sinks.len(), 1, "{form:?}");
     }
+    std::fs::write(&path, text.replace('\n', "\r")).unwrap();
+    let error = Config::load(&path).unwrap_err().to_string();
+    assert!(error.contains("notify.toml") && error.contains("carriage return"), "{error}");
     std::fs::write(&path, b"# caf\xe9\n").unwrap();
     let error = Config::load(&path).unwrap_err().to_string();
     assert!(error.contains("invalid UTF-8 (line 1)"), "{error}");

@@ -94,8 +94,10 @@ fn secret(path: &Path) -> anyhow::Result<String> {
 
 fn read(file: File, path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
-    let text =
-        file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).and_then(|_| palisade_control::text::utf8(bytes));
+    let text = file
+        .take(FILE_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .and_then(|_| palisade_control::text::decode(&bytes));
     text.with_context(|| format!("Cannot read {}", path.display()))
 }
 

@@ -93,13 +93,15 @@ fn a_host_whose_volume_is_no_tiebreaker_has_no_vote_to_give() {
 }
 
 #[test]
-fn files_are_taken_however_they_were_saved() {
+fn files_are_decoded_or_refused() {
     let windows = GOOD.replace('\n', "\r\n\r\n");
     let marked = [b"\xef\xbb\xbf", windows.as_bytes()].concat();
     let utf16: Vec<u8> = [0xfeff].into_iter().chain(GOOD.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-    for text in [GOOD.as_bytes().to_vec(), marked, utf16, GOOD.replace('\n', "\r").into_bytes()] {
+    for text in [GOOD.as_bytes().to_vec(), marked, utf16] {
         assert_eq!(taken(&ConfigDir::new(text).file(), "charlie"), "r0: tiebreaker for alice and bob\n");
     }
+    let said = refused(&ConfigDir::new(GOOD.replace('\n', "\r")).file(), "charlie");
+    assert!(said.contains("drbd.conf") && said.contains("carriage return"), "{said}");
     assert_eq!(
         taken(&ConfigDir::new(GOOD).file(), "CHARLIE.example.com"),
         "r0: tiebreaker for alice and bob\n"

@@ -108,7 +108,6 @@ fn rule(problem: &Problem) -> &'static Rule {
         | P::VolumeNotDefined { .. } => rules::UNDEFINED,
         P::AddressNotLocal { .. } => rules::ADDRESS_NOT_HERE,
         P::Expected { .. }
-        | P::NotUtf8 { .. }
         | P::TokenTooLong { .. }
         | P::StringTooLong { .. }
         | P::UnterminatedString { .. }
@@ -196,7 +195,6 @@ impl Problem {
             | P::NotDefinedHere { .. }
             | P::ProxyNode { .. } => None,
             P::IncludeTooDeep { at, .. }
-            | P::NotUtf8 { at }
             | P::TokenTooLong { at, .. }
             | P::StringTooLong { at, .. }
             | P::UnterminatedString { at, .. }

@@ -9,7 +9,8 @@ use foldhash::HashMap;
 
 use crate::error::FileName;
 use crate::lexer::{Kind, Lexer, Token};
-use crate::source::{self, FILE_SIZE_MAX, Source};
+use crate::source::{FILE_SIZE_MAX, Source};
+use crate::text::decode_up_to;
 
 /// Deepest nesting of brackets and of files.
 const DEPTH_MAX: usize = 32;
@@ -18,8 +19,9 @@ const FILES_MAX: usize = 16_384;
 /// A file as read.
 pub(super) struct File {
     pub name: FileName,
+    /// What loading gets: the text, or the bytes that are none.
     pub raw: Vec<u8>,
-    /// The same length. From the first byte that is not UTF-8 on, it has `?` for all that is not ASCII.
+    /// Empty if the file is too large or cannot be decoded.
     pub text: Vec<u8>,
 }
 
@@ -137,21 +139,16 @@ impl Reader<'_> {
         if depth > DEPTH_MAX || self.files.len() >= FILES_MAX || !self.read.insert(canonical.clone()) {
             return Vec::new();
         }
-        let Ok(mut text) = source::text(self.source, path) else { return Vec::new() };
-        let raw = text.clone();
-        // Places are those of the bytes that are shown.
-        if let Err(error) = std::str::from_utf8(&text) {
-            let valid = error.valid_up_to();
-            text.iter_mut().skip(valid).filter(|byte| !byte.is_ascii()).for_each(|byte| *byte = b'?');
-        }
-        // Half of a file would be judged as if it were all; loading says that it is too large.
-        if text.len() > FILE_SIZE_MAX {
-            text.clear();
-        }
+        let Ok(bytes) = self.source.read(path) else { return Vec::new() };
+        // Loading reports why a file has no text. It needs the bytes, because a pipe can be read only once.
+        let (raw, text) = match decode_up_to(&bytes, FILE_SIZE_MAX as u64) {
+            Ok(text) => (text.clone().into_bytes(), text),
+            Err(_) => (bytes, String::new()),
+        };
         let index = self.files.len();
         let name =
             if path == "-" { FileName::new("STDIN", "STDIN") } else { FileName::new(path, &canonical) };
-        self.files.push(File { name, raw, text: text.clone() });
+        self.files.push(File { name, raw, text: text.clone().into_bytes() });
         let lexer = Lexer::new(Arc::new(FileName::new(path, &canonical)), &text);
         let mut tokens = Tokens { lexer, file: index };
         let statements = statements(&mut tokens, 0);

@@ -124,9 +124,9 @@ impl Single {
 struct Once([u32; Single::ALL]);
 
 /// Opens a file; the problem says why not.
-pub(crate) fn open(source: &dyn Source, path: &str) -> Result<Vec<u8>, Problem> {
+pub(crate) fn open(source: &dyn Source, path: &str) -> Result<String, Problem> {
     match source::text(source, path) {
-        Ok(text) if text.len() > FILE_SIZE_MAX => {
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => {
             Err(Problem::FileTooLarge { path: path.to_owned(), limit: FILE_SIZE_MAX })
         }
         Ok(text) => Ok(text),
@@ -350,7 +350,7 @@ impl<'r, 't> Parser<'r, 't> {
     }
 
     #[allow(clippy::redundant_closure_for_method_calls)] // the method alone is for one lifetime only
-    fn nested_file(&mut self, name: FileName, text: &[u8]) -> Parsed<()> {
+    fn nested_file(&mut self, name: FileName, text: &str) -> Parsed<()> {
         self.nested(name, text, |parser| parser.file())
     }
 
@@ -362,7 +362,7 @@ impl<'r, 't> Parser<'r, 't> {
     fn nested<T>(
         &mut self,
         name: FileName,
-        text: &[u8],
+        text: &str,
         parse: impl FnOnce(&mut Parser<'_, '_>) -> Parsed<T>,
     ) -> Parsed<T> {
         if self.run.depth >= INCLUDE_DEPTH_MAX {

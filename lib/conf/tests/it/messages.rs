@@ -211,7 +211,10 @@ fn files() {
     }
     let error =
         Config::load("c", &MemorySource::new().with("c", b"resource \"\xff\" { }".to_vec())).unwrap_err();
-    assert_eq!(error.to_string(), "c:1: invalid UTF-8 in a quoted string; save the file as UTF-8.");
+    assert_eq!(
+        error.to_string(),
+        "Cannot read configuration file 'c': invalid UTF-8 (line 1); save the file as UTF-8."
+    );
     assert_eq!(load("resource \"\" { }").unwrap_err().exit_code(), 1);
     assert_eq!(load("x").unwrap_err().exit_code(), 10);
     let missing = Config::load("absent", &MemorySource::new()).unwrap_err();
@@ -237,7 +240,8 @@ fn include_loops_and_chains_end() {
 /// Sizes that would hurt are refused, and soon.
 #[test]
 fn enormous_input_is_refused() {
-    let started = std::time::Instant::now();
+    let cpu_time = || nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+    let started = cpu_time();
     let many = |piece: &str, count: usize| format!("resource x {{ {D} {A} {B} {} }}", piece.repeat(count));
     for text in [
         many(&format!("net {{ {} }}", "timeout 5; ".repeat(300_000)), 1),
@@ -255,7 +259,8 @@ fn enormous_input_is_refused() {
     ] {
         assert!(load(&text).is_err());
     }
-    assert!(started.elapsed().as_secs() < 10, "{:?}", started.elapsed());
+    let used = cpu_time() - started;
+    assert!(used.tv_sec() < 10, "{used}");
 }
 
 #[test]
@@ -349,7 +354,7 @@ fn a_mesh_of_nobody_counts_as_none() {
     }
 }
 
-/// However an editor saved the files.
+/// With a byte order mark, and with CR LF.
 #[test]
 fn a_configuration_loads_in_every_form() {
     let text = format!("# ä\nresource x {{\n {D}\n {A}\n {B}\n}}\ninclude \"more\";\n");
@@ -357,11 +362,10 @@ fn a_configuration_loads_in_every_form() {
         format!("resource y {{ {D} {A} {B} }}\n").replace("minor 1", "minor 2").replace(":7001", ":7002");
     let more = more.replace("/dev/vg/x", "/dev/vg/y");
     let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
-    let forms = |text: &str| -> [Vec<u8>; 5] {
+    let forms = |text: &str| -> [Vec<u8>; 4] {
         [
             text.into(),
             format!("\u{feff}{text}").into(),
-            text.replace('\n', "\r").into(),
             text.replace('\n', "\r\n").into(),
             utf16(&format!("\u{feff}{text}")),
         ]
@@ -371,10 +375,24 @@ fn a_configuration_loads_in_every_form() {
         let names: Vec<String> = config.unwrap().resources().iter().map(|r| r.name.to_string()).collect();
         assert_eq!(names, ["x", "y"]);
     }
+    for (form, cause) in [
+        (text.replace('\n', "\r").into_bytes(), "carriage return without a line feed (line 1)"),
+        (utf16(&text), "UTF-16 without a byte order mark (line 1)"),
+        (b"\n# M\xfcller\n".into(), "invalid UTF-8 (line 2)"),
+    ] {
+        let source = MemorySource::new().with("c", "include \"more\";").with("more", form);
+        let error = Config::load("c", &source).unwrap_err().to_string();
+        assert!(
+            error.starts_with("Cannot read configuration file 'more': ") && error.contains(cause),
+            "{error}"
+        );
+        let report = palisade_conf::lint::lint("c", &source, &palisade_conf::lint::NoFacts);
+        assert!(report.findings.iter().any(|found| found.message.contains(cause)), "{cause}");
+    }
     let damaged = Config::load("c", &MemorySource::new().with("c", b"\xff\xfea".as_slice())).unwrap_err();
     assert_eq!(
         (damaged.to_string().as_str(), damaged.exit_code()),
-        ("Cannot read configuration file 'c': invalid UTF-16; save the file as UTF-8.", 20)
+        ("Cannot read configuration file 'c': invalid UTF-16LE (line 1); save the file as UTF-8.", 20)
     );
 }
 
@@ -407,4 +425,21 @@ fn a_command_on_one_resource_needs_its_files_alone() {
     }
     let twice = load(&format!("resource a {{ {D} {A} {B} }}")).unwrap_err().to_string();
     assert!(twice.starts_with("x.res:"), "who comes second is the one in question: {twice}");
+}
+
+#[test]
+fn an_undecodable_file_stops_only_the_resources_that_it_may_concern() {
+    let load = |bytes: &[u8]| {
+        let source = MemorySource::new()
+            .with("c", "include \"*.res\";\n")
+            .with("a.res", bytes)
+            .with("x.res", format!("resource x {{ {D} {A} {B} }}"));
+        Config::load_for(&["x"], "c", &source, &palisade_conf::LoadOptions::default())
+    };
+    let notices: String =
+        load(b"# M\xfcller\nresource a { }").unwrap().notices.iter().map(ToString::to_string).collect();
+    assert!(notices.contains("'a.res': invalid UTF-8 (line 1)"), "{notices}");
+    for needed in [&b"# M\xfcller\ncommon { }"[..], b"# a\rcommon { }", b"c\0o\0m\0m\0o\0n\0"] {
+        assert!(load(needed).unwrap_err().to_string().contains("'a.res'"), "{needed:?}");
+    }
 }

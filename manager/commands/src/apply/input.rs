@@ -32,7 +32,7 @@ pub fn read(path: &Path) -> Result<(Definition, String)> {
 fn standard_input() -> Result<String> {
     let bytes = palisade_ui::input(FILE_BYTES_MAX + 1)?;
     ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "file is larger than {FILE_BYTES_MAX} bytes");
-    Ok(text::utf8(bytes)?)
+    Ok(text::decode(&bytes)?)
 }
 
 pub fn checked(mut definition: Definition) -> Result<Definition> {

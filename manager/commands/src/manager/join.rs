@@ -89,7 +89,7 @@ pub fn join() -> Result<()> {
     let read = if palisade_ui::is_interactive() {
         palisade_ui::ask("Token: ")
     } else {
-        palisade_ui::input(TOKEN_BYTES_MAX).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        palisade_ui::input(TOKEN_BYTES_MAX).and_then(|bytes| palisade_conf::text::decode(&bytes))
     };
     let token = read.context("cannot read the token from standard input")?;
     let group = manager::send(&call::join(&Secret { token }))?;

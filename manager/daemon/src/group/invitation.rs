@@ -22,7 +22,7 @@ impl Invitation {
         Ok(format!("{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(serde_json::to_vec(self)?)))
     }
 
-    /// Line breaks, quotes and a byte order mark are ignored, because tokens are pasted and mailed.
+    /// Characters that no token has, such as line breaks and quotes, are ignored, because tokens are pasted and mailed.
     pub fn decode(text: &str) -> Result<Self, Error> {
         let text: String = text.chars().filter(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
         let json = text.strip_prefix(PREFIX).and_then(|rest| BASE64_URL_SAFE_NO_PAD.decode(rest).ok());

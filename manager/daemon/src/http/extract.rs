@@ -78,7 +78,9 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     async fn from_request(request: Request, _: &S) -> Result<Self> {
         let mut bytes = Vec::new();
         read_body(request.into_body(), |part| bytes.extend(part)).await?;
-        Ok(Self(serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))?))
+        let text = palisade_conf::text::decode(&bytes)
+            .map_err(|why| Code::Invalid.with(format!("cannot read the request: {why}")))?;
+        Ok(Self(serde_json::from_str(&text)?))
     }
 }
 

@@ -20,7 +20,7 @@ static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 
 /// The file of a resource, if `palisade volume` wrote it.
 pub fn generated(name: &str) -> Option<String> {
-    std::fs::read_to_string(inventory::file_of(name)).ok().filter(|text| edit::is_generated(text))
+    palisade_conf::text::read(inventory::file_of(name)).ok().filter(|text| edit::is_generated(text))
 }
 
 /// The checksum of each such resource, without its comments and layout.

@@ -138,8 +138,7 @@ impl Secrets {
 
     /// The file itself is left out, but the log may quote its URLs and passwords.
     pub fn learn_notify_toml(&mut self) {
-        let text =
-            palisade_os::file::read_text("/etc/palisade/notify.toml".as_ref(), 1 << 20).unwrap_or_default();
+        let text = palisade_conf::text::read("/etc/palisade/notify.toml").unwrap_or_default();
         for (key, value) in text
             .lines()
             .filter(|line| !line.trim_start().starts_with('#'))

@@ -86,7 +86,7 @@ nodelist {{
 
     /// The file of this node.
     pub fn installed() -> Result<Self> {
-        let text = std::fs::read_to_string(FILE)
+        let text = palisade_conf::text::read(FILE)
             .with_context(|| format!("this node is not in a cluster: cannot read {FILE}"))?;
         Self::parse(&text)
     }

@@ -7,7 +7,7 @@ use palisade_conf::hostnames_equal;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::corosync::{self, Conf};
+use super::corosync::Conf;
 use super::{KEY_FILE, read};
 
 /// The cluster that a node is configured for.
@@ -21,8 +21,8 @@ pub struct Membership {
 impl Membership {
     /// `None` if it is in no cluster.
     pub fn of_this_node() -> Result<Option<Self>> {
-        let Some(conf) = read(corosync::FILE)? else { return Ok(None) };
-        Ok(Self::new(&String::from_utf8_lossy(&conf), read(KEY_FILE)?.as_deref()))
+        let Some(conf) = super::corosync_conf()? else { return Ok(None) };
+        Ok(Self::new(&conf, read(KEY_FILE)?.as_deref()))
     }
 
     pub(super) fn new(conf: &str, key: Option<&[u8]>) -> Option<Self> {

@@ -179,9 +179,14 @@ pub fn leave(key: Option<&[u8]>, members: &BTreeSet<String>) -> Result<Option<St
     Ok(Some(format!("its cluster configuration was moved to {BACKUPS}")))
 }
 
+fn corosync_conf() -> Result<Option<String>> {
+    let text = read(corosync::FILE)?.map(|bytes| palisade_conf::text::decode(&bytes));
+    Ok(text.transpose().map_err(failed("read", Path::new(corosync::FILE)))?)
+}
+
 fn facts() -> Result<Facts> {
     let missing = REQUIRED.iter().filter(|(needed, _)| program::find(needed).is_err());
-    let conf = read(corosync::FILE)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let conf = corosync_conf()?;
     Ok(Facts {
         // No volume can have this name.
         node: message::Facts { name_conflict: None, ..inventory::facts("none", None) },

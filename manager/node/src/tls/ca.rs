@@ -1,6 +1,5 @@
 //! The cluster's CA: two files that only root on this node can read. Its key is enough to impersonate any node.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -48,7 +47,7 @@ pub fn create(cluster: &str) -> Result<(Authority, String)> {
 pub fn open() -> Result<(Authority, String)> {
     let contents = |file: &str| {
         let path = path_of(file);
-        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+        palisade_conf::text::read(&path).with_context(|| format!("cannot read {}", path.display()))
     };
     if !exists() {
         bail!(

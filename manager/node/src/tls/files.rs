@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use palisade_conf::text;
 use palisade_os::file::{self, PRIVATE, PUBLIC, failed};
 use palisade_tls::authority::{new_key, public_key, read};
 use palisade_tls::paths::{CONFIGURATIONS, section_name};
@@ -56,7 +57,7 @@ pub fn key(replace_what: &Replace) -> Result<Vec<u8>> {
     }
     // An interrupted command leaves a valid key there.
     let next = path_of(KEY_NEXT);
-    let is_key = fs::read_to_string(&next).is_ok_and(|text| public_key(&text).is_ok());
+    let is_key = text::read(&next).is_ok_and(|text| public_key(&text).is_ok());
     if file::exists(&next) && !is_key && !matches!(replace_what, Replace::All) {
         bail!(
             "{} exists and is not a valid private key. Move it aside, or replace it with --force",
@@ -68,7 +69,7 @@ pub fn key(replace_what: &Replace) -> Result<Vec<u8>> {
         path = path_of(KEY_NEXT);
         file::replace(&path, &new_key()?, PRIVATE)?;
     }
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = text::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     public_key(&text).with_context(|| format!("cannot read {}", path.display()))
 }
 
@@ -108,7 +109,7 @@ fn conflicting_file(
 
 /// Whether a trust store contains the authority. The administrator may have added others.
 fn trusts(store: &Path, authority: &str) -> bool {
-    fs::read_to_string(store).is_ok_and(|text| text.contains(authority.trim()))
+    text::read(store).is_ok_and(|text| text.contains(authority.trim()))
 }
 
 pub fn trust_store() -> PathBuf {
@@ -118,7 +119,7 @@ pub fn trust_store() -> PathBuf {
 /// Adds the authorities that the trust store lacks.
 pub fn trust(authorities: &BTreeSet<String>) -> Result<()> {
     let store = trust_store();
-    let before = fs::read_to_string(&store).map_err(failed("read", &store))?;
+    let before = text::read(&store).map_err(failed("read", &store))?;
     let missing: String = authorities.iter().filter(|one| !trusts(&store, one)).map(String::as_str).collect();
     Ok(file::edit(&store, format!("{}\n{missing}", before.trim_end()))?)
 }
@@ -127,13 +128,13 @@ pub fn trust(authorities: &BTreeSet<String>) -> Result<()> {
 pub fn install(authority: &str, certificate: &str) -> Result<()> {
     let store = path_of(AUTHORITY);
     let trusted = if trusts(&store, authority) {
-        fs::read_to_string(&store).map_err(failed("read", &store))?
+        text::read(&store).map_err(failed("read", &store))?
     } else {
         authority.to_owned()
     };
     // tlshd wants mode 644 on certificates, and 600 on the key.
     file::replace(&store, &trusted, PUBLIC)?;
-    let next = fs::read_to_string(path_of(KEY_NEXT)).ok().and_then(|text| public_key(&text).ok());
+    let next = text::read(path_of(KEY_NEXT)).ok().and_then(|text| public_key(&text).ok());
     if next.is_some() && next == read(certificate).map(|told| told.key) {
         #[expect(
             clippy::disallowed_methods,
@@ -144,7 +145,7 @@ pub fn install(authority: &str, certificate: &str) -> Result<()> {
     file::replace(&path_of(CERTIFICATE), certificate, PUBLIC)?;
     let at = configured_at();
     if at.exists() {
-        file::edit(at, configured(&fs::read_to_string(at).map_err(failed("read", at))?))?;
+        file::edit(at, configured(&text::read(at).map_err(failed("read", at))?))?;
     } else {
         file::replace(at, configuration(), PUBLIC)?;
     }
@@ -161,7 +162,7 @@ fn configured(before: &str) -> String {
     let mut after = String::new();
     let mut missing = SECTIONS.to_vec();
     let mut section = "";
-    for line in before.trim_start_matches('\u{feff}').lines() {
+    for line in before.lines() {
         let key = line.split_once('=').map(|(key, _)| key.trim());
         if SECTIONS.contains(&section) && SETTINGS.iter().any(|(ours, _)| key == Some(ours)) {
             continue;

@@ -4,7 +4,6 @@ pub mod ca;
 pub mod files;
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use anyhow::{Result, bail};
 use palisade_tls::authority::read;
@@ -36,7 +35,7 @@ pub struct State {
 pub fn execute(task: Task) -> Result<Value> {
     Ok(match task {
         Task::Inspect => {
-            let store = fs::read_to_string(files::trust_store()).unwrap_or_default();
+            let store = palisade_conf::text::read(files::trust_store()).unwrap_or_default();
             let used = files::report(&palisade_os::hostname()).used;
             serde_json::to_value(State {
                 has_certificate: used.iter().any(|used| !used.told.is_authority),

@@ -276,7 +276,7 @@ pub fn tokens(text: &str) -> Vec<Token> {
                 found.push((word, begin..end));
             }
             '{' | '}' | ';' => found.push((first.to_string(), begin..begin + 1)),
-            c if c.is_whitespace() || c == '\u{feff}' => {}
+            c if c.is_whitespace() => {}
             _ => {
                 while rest.next_if(|(_, c)| !c.is_whitespace() && !"{};\"#".contains(*c)).is_some() {}
                 let end = rest.peek().map_or(text.len(), |(at, _)| *at);
@@ -381,7 +381,8 @@ mod tests {
     #[test]
     fn only_the_resource_leaves_its_file() {
         assert_eq!(without_resource("web", TEXT).unwrap(), None);
-        assert_eq!(without_resource("web", &format!("\u{feff}{TEXT}")).unwrap(), None);
+        let marked = palisade_conf::text::decode(format!("\u{feff}{TEXT}").as_bytes()).unwrap();
+        assert_eq!(without_resource("web", &marked).unwrap(), None);
         let others = "global { usage-count no; }\nresource db { net { shared-secret \"\\\" }\"; } }\n";
         let rest = without_resource("web", &format!("{others}{TEXT}")).unwrap().unwrap();
         assert!(rest.starts_with(others) && !rest.contains("alice"), "{rest}");
