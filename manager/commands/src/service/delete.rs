@@ -1,7 +1,6 @@
 //! `palisade service delete`.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -138,7 +137,8 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// The locked volume, if its service has lost its cluster.
 fn orphan(name: &str) -> Result<Option<View>> {
-    if !fs::read_to_string(inventory::file_of(name)).is_ok_and(|text| has_service_options(name, &text)) {
+    if !palisade_conf::text::read(inventory::file_of(name)).is_ok_and(|text| has_service_options(name, &text))
+    {
         return Ok(None);
     }
     Ok(Some(View::lock(name, &[], &format!("service delete {name}"))?).filter(View::is_orphaned_service))

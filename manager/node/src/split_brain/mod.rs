@@ -116,7 +116,8 @@ pub fn runs(name: &str, peer: i32, volume: u16, max: usize) -> Result<(Vec<Run>,
 /// Where the devices of a resource are mounted, or that somebody has them open.
 fn used(state: &ResourceStatus) -> Result<Vec<String>> {
     let (mut used, name) = (Vec::new(), &state.name);
-    let is_service = fs::read_to_string(file_of(name)).is_ok_and(|text| has_service_options(name, &text));
+    let is_service =
+        palisade_conf::text::read(file_of(name)).is_ok_and(|text| has_service_options(name, &text));
     for device in state.devices.iter().filter(|device| device.open == Some(true)) {
         let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
         used.push(match filesystem::mounts(&path)?.first().map(|mount| mount.mount_point.display()) {
