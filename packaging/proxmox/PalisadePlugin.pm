@@ -3,7 +3,7 @@ package PVE::Storage::Custom::PalisadePlugin;
 # Disks of Proxmox VE guests as replicated volumes. docs/proxmox.md says how to set it up.
 #
 # Changes of a volume are jobs of the manager's API. What has to work without a majority of the managers calls
-# `palisade volume`: listing and opening disks, and taking and reading snapshots.
+# `palisade volume` and `palisade snapshots`: listing and opening disks, and taking and reading snapshots.
 #
 # It must never delete a disk unless Proxmox VE asks for that, or the failing call has itself created it: under the name of
 # a volume that could not be created, there may be an older one with data.
@@ -52,7 +52,7 @@ use constant BLOCK_BYTES => 4096;
 
 our $MANAGER_SOCKET = '/run/palisade/manager/api.sock';
 
-# Where `palisade volume snapshots attach` creates its links.
+# Where `palisade snapshots attach` creates its links.
 my $SNAPSHOT_LINKS = '/dev/drbd/snapshots';
 
 # One file for each temporary copy of a snapshot, with the IDs of the processes that have activated it.
@@ -188,7 +188,7 @@ sub _job {
         print STDERR "$_\n" for @output;    # for the log of the task
         return;
     }
-    my @reasons = map { m/\Apalisade volume: (.*)/ } @output;
+    my @reasons = map { m/\Apalisade (?:volume|snapshots): (.*)/ } @output;
     die "palisade $action: @{ @reasons ? \@reasons : \@output } (job $id $job->{state})\n";
 }
 
@@ -196,7 +196,7 @@ sub _boolean { return $_[0] ? JSON::PP::true : JSON::PP::false }
 
 # --- The command
 
-# Runs `palisade volume`, and gives what it prints.
+# Runs a command such as `volume list`, and gives what it prints.
 sub _palisade {
     my ($command, $words, %settings) = @_;
 
@@ -206,11 +206,11 @@ sub _palisade {
     my ($printed, @reasons) = ('');
     my $succeeded = eval {
         PVE::Tools::run_command(
-            ['palisade', 'volume', $command, @words],
+            ['palisade', split(m/ /, $command), @words],
             outfunc => sub { $printed .= "$_[0]\n" },
             errfunc => sub {
                 my ($line) = @_;
-                if ($line =~ m/\A(?:palisade volume|error): (.*)/) { push @reasons, $1 }
+                if ($line =~ m/\A(?:palisade volume|palisade snapshots|error): (.*)/) { push @reasons, $1 }
                 else { print STDERR "$line\n" }    # what begins, for the log of the task
             },
             %settings,
@@ -218,7 +218,7 @@ sub _palisade {
         1;
     };
     return $printed if $succeeded;
-    die @reasons ? "palisade volume $command: @reasons\n" : $@;
+    die @reasons ? "palisade $command: @reasons\n" : $@;
 }
 
 # The rows of `list`, `pools` and `snapshots list`.
@@ -226,11 +226,11 @@ sub _rows {
     my ($command, @words) = @_;
     my $text = _palisade($command, [@words, '--json'], timeout => READ_TIMEOUT) =~ s/\s+\z//r;
     my $rows = eval { JSON::PP::decode_json(_untainted($text)) };
-    die "palisade volume $command: expected a JSON array, got: $text\n" if ref $rows ne 'ARRAY';
+    die "palisade $command: expected a JSON array, got: $text\n" if ref $rows ne 'ARRAY';
     for my $row (@$rows) {
         my %numbers = %$row{qw(size free created)};
         my ($invalid) = grep { ($numbers{$_} // 0) !~ m/\A[0-9]+\z/ } sort keys %numbers;
-        die "palisade volume $command: invalid $invalid '$numbers{$invalid}'\n" if $invalid;
+        die "palisade $command: invalid $invalid '$numbers{$invalid}'\n" if $invalid;
     }
     return $rows;
 }
@@ -240,7 +240,7 @@ sub _volume {
     my ($name, $seconds_max, $is_wanted) = @_;
     my $end = Time::HiRes::time() + $seconds_max;
     while (1) {
-        my ($row) = grep { $_->{name} eq $name } @{ _rows('list') };
+        my ($row) = grep { $_->{name} eq $name } @{ _rows('volume list') };
         return $row if !$row || $is_wanted->($row) || Time::HiRes::time() >= $end;
         Time::HiRes::sleep(POLL_SECONDS);
     }
@@ -353,11 +353,11 @@ sub status {
     # A tiebreaker needs no pool.
     return (0, 0, 0, 1) if !_is_among(_nodes($scfg, 'palisade-replicas'));
     my $wanted = $scfg->{pool};
-    my @all    = @{ _rows('pools') };
+    my @all    = @{ _rows('volume pools') };
     my @pools  = defined $wanted ? grep { $_->{name} eq $wanted } @all : @all;
 
     # The list omits nested datasets such as rpool/data, and volume groups that have a thin pool.
-    @pools = grep { $_->{name} eq $wanted } eval { @{ _rows('pools', $wanted) } } if !@pools && defined $wanted;
+    @pools = grep { $_->{name} eq $wanted } eval { @{ _rows('volume pools', $wanted) } } if !@pools && defined $wanted;
     if (@pools != 1) {
         my $found = join(', ', map { $_->{name} } @all) || 'none';
         die "storage '$storeid' needs 'pool' set to a pool on this node; 'palisade volume pools' shows: $found\n";
@@ -368,7 +368,7 @@ sub status {
 
 sub list_images {
     my ($class, $storeid, $scfg, $vmid, $vollist, $cache) = @_;
-    my $rows = $cache->{palisade} //= _rows('list');
+    my $rows = $cache->{palisade} //= _rows('volume list');
     $storeid = _storage_id($storeid);
     my @images;
     for my $row (@$rows) {
@@ -517,7 +517,7 @@ sub _label {
 # The rows of `snapshots list` that belong to Proxmox VE, oldest first.
 sub _snapshots {
     my ($name) = @_;
-    return grep { $_->{label} =~ m/\Apve-/ } @{ _rows('snapshots', 'list', $name) };
+    return grep { $_->{label} =~ m/\Apve-/ } @{ _rows('snapshots list', $name) };
 }
 
 # The nodes that are up and can read a snapshot.
@@ -537,7 +537,7 @@ sub volume_snapshot_needs_fsfreeze { return 1 }
 
 sub volume_snapshot {
     my ($class, $scfg, $storeid, $volname, $snapname) = @_;
-    _palisade('snapshot', [$class->_name($storeid, $volname), _label($snapname)]);
+    _palisade('snapshots create', [$class->_name($storeid, $volname), _label($snapname)]);
     return;
 }
 
@@ -581,7 +581,7 @@ sub rename_snapshot {
 sub _delete_snapshot {
     my ($storeid, $name, $label) = @_;
     my $prefix = _copy_prefix($storeid, $name, $label);
-    _delete_copy($_) for grep { index($_, $prefix) == 0 } map { $_->{name} } @{ _rows('list') };
+    _delete_copy($_) for grep { index($_, $prefix) == 0 } map { $_->{name} } @{ _rows('volume list') };
     _job('delete-snapshot', $name, label => $label);
     return;
 }
@@ -615,7 +615,7 @@ sub _lock_users {
 # A full clone never deactivates its snapshot, and neither does a task that is killed.
 sub _delete_abandoned_copies {
     my ($storeid, $cache) = @_;
-    my ($rows, $suffix) = ($cache->{palisade} //= _rows('list'), _copy_suffix());
+    my ($rows, $suffix) = ($cache->{palisade} //= _rows('volume list'), _copy_suffix());
     for my $copy (grep { m/\A\Q$storeid\E\.tmp-[0-9a-f]{16}-$suffix\z/ } map { $_->{name} } @$rows) {
         my $users = _lock_users($copy, LOCK_EX | LOCK_NB) or next;
         _delete_copy($copy) if !grep { m/\A([0-9]+)$/ && -e "/proc/$1" } <$users>;
@@ -625,7 +625,7 @@ sub _delete_abandoned_copies {
 
 sub _open_snapshot {
     my ($storeid, $name, $label) = @_;
-    return _palisade('snapshots', ['attach', $name, $label]) if _is_among(_holders($name, $label));
+    return _palisade('snapshots attach', [$name, $label]) if _is_among(_holders($name, $label));
 
     # The link is created last, so a copy without it may be incomplete.
     my ($copy, $link) = (_own_copy($storeid, $name, $label), _snapshot_path($name, $label));
@@ -635,7 +635,7 @@ sub _open_snapshot {
     return if $exists && (readlink($link) // '') eq _device($copy);
     _delete_copy($copy) if $exists;
     unlink $link;
-    _palisade('snapshots', ['restore', $name, $label, "--as=$copy"]);
+    _palisade('snapshots restore', [$name, $label, "--as=$copy"]);
     File::Path::make_path("$SNAPSHOT_LINKS/$name");
     symlink _device($copy), $link or die "cannot create $link: $!\n";
     return;
@@ -646,7 +646,7 @@ sub _close_snapshot {
     my $copy = _own_copy($storeid, $name, $label);
     return _delete_copy($copy) if _volume($copy, 0, sub { 1 });
     my $target = readlink(_snapshot_path($name, $label)) // return;
-    return _palisade('snapshots', ['detach', $name, $label]) if $target =~ m{\A/dev/loop};
+    return _palisade('snapshots detach', [$name, $label]) if $target =~ m{\A/dev/loop};
 
     # Another node has deleted the copy.
     return unlink _snapshot_path($name, $label);
