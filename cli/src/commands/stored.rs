@@ -1,10 +1,9 @@
 //! The command lines of jobs that release 0.3.0 has stored in the record.
 
-/// The commands that could be jobs and have another name now.
+/// The commands that could be jobs and have another name now. `cluster add` and `cluster remove` are not among them: the API
+/// never queued those, and `node add` and `node remove` also change volumes, which their user has not asked for.
 const RENAMED: &[(&[&str], &[&str])] = &[
     (&["backup", "setup"], &["backup", "set"]),
-    (&["cluster", "add"], &["node", "add"]),
-    (&["cluster", "remove"], &["node", "remove"]),
     (&["volume", "snapshot"], &["snapshots", "create"]),
     (&["volume", "snapshots"], &["snapshots"]),
 ];
@@ -13,12 +12,7 @@ const RENAMED: &[(&[&str], &[&str])] = &[
 pub fn respell(args: &[String]) -> Vec<String> {
     let found = RENAMED.iter().find(|(old, _)| args.iter().take(old.len()).eq(old.iter()));
     let Some(&(old, new)) = found else { return args.to_vec() };
-    let rest = args.iter().skip(old.len()).map(|word| match word.strip_prefix("--network") {
-        // To `node add`, `--network` is the replication network.
-        Some(value) if old == ["cluster", "add"] => format!("--cluster-network{value}"),
-        _ => word.clone(),
-    });
-    new.iter().map(|word| (*word).to_owned()).chain(rest).collect()
+    new.iter().map(|word| (*word).to_owned()).chain(args.iter().skip(old.len()).cloned()).collect()
 }
 
 #[cfg(test)]
@@ -34,12 +28,6 @@ mod tests {
     fn a_job_with_an_old_spelling_still_runs() {
         for (stored, current) in [
             ("backup setup --every=1d -- web", "backup set --every=1d -- web"),
-            ("cluster add dave --network 10.0.0.0/24", "node add dave --cluster-network 10.0.0.0/24"),
-            (
-                "cluster add --network=10.0.0.0/24 --cluster-network=10.0.1.0/24 --fence-devices f dave",
-                "node add --cluster-network=10.0.0.0/24 --cluster-network=10.0.1.0/24 --fence-devices f dave",
-            ),
-            ("cluster remove bob", "node remove bob"),
             ("volume snapshot -- web one", "snapshots create -- web one"),
             ("volume snapshots delete --yes -- web one", "snapshots delete --yes -- web one"),
             ("volume snapshots schedule --off -- web", "snapshots schedule --off -- web"),
@@ -56,7 +44,7 @@ mod tests {
 
     #[test]
     fn other_jobs_are_unchanged() {
-        for line in ["node add dave --network 10.0.0.0/24", "volume delete snapshot", "volume", "upgrade"] {
+        for line in ["cluster remove bob", "volume delete snapshot", "volume", "upgrade"] {
             assert_eq!(respell(&words(line)), words(line));
         }
     }
