@@ -7,7 +7,7 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -302,6 +302,12 @@ impl User {
             Self::Swap => true,
             Self::Holder { .. } | Self::Mounting { .. } | Self::Unknown => false,
         }
+    }
+
+    /// Whether it opened the device read-only under another name than `node`, as udev, LVM and `blkid` do with every device.
+    #[must_use]
+    pub fn is_probe(&self, node: &Path) -> bool {
+        matches!(self, Self::Open { path, writes: false, .. } if path != node)
     }
 
     /// Whether the kernel is mounting the device. An open by mount(8) itself proves nothing: it may be searching for a label.

@@ -89,7 +89,7 @@ impl Engine {
     }
 
     /// Answer to [`Command::Status`].
-    pub(super) fn status_reply(&self) -> Reply {
+    pub(crate) fn status_reply(&self) -> Reply {
         Reply::with(Payload::Status(self.resource_status()))
     }
 
@@ -285,8 +285,7 @@ impl Engine {
                 CoreCommand::Verify { vnr: VolumeNr(volume), peer: node(peer_node_id)?, start, stop }
             }
             Command::Status => {
-                let reply = self.status_reply();
-                self.reply(to, reply);
+                self.reply_with_status(to);
                 return Ok(());
             }
             Command::Show => {

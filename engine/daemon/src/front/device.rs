@@ -109,10 +109,15 @@ impl Node {
     /// Asks who uses it, once until that is answered.
     pub(crate) fn look(&mut self) {
         if !self.looking {
-            self.looked = self.export.look();
-            self.looking = true;
-            self.quiet = true;
+            self.look_again();
         }
+    }
+
+    /// Asks who uses it from now on: the result of a search that has begun may be older than the caller's last close.
+    pub(crate) fn look_again(&mut self) {
+        self.looked = self.export.look();
+        self.looking = true;
+        self.quiet = true;
     }
 
     /// Takes what a look has found; false if it may be outdated, because a request has come since it was asked for.

@@ -324,6 +324,12 @@ impl Engine {
             && self.local.volumes.keys().all(|v| self.socket_openers(VolumeNr(*v)) == 0)
     }
 
+    /// Whether the users of all devices are known, and no demotion is due or running.
+    pub(super) fn role_follows_users(&self, now: Time) -> bool {
+        let is_searching = self.front.nodes.values().any(|node| node.is_ready() && node.is_looking());
+        !is_searching && !self.keeps_devices() && !self.may_fall(now)
+    }
+
     fn fallen(&mut self, result: Result<(), AdminError>) {
         self.front.openings.role = match result {
             Ok(()) => Role::Unchanged,
@@ -332,6 +338,8 @@ impl Engine {
                 Role::FallsLater { at: self.now() + RETRY_INTERVAL }
             }
         };
+        // This turn may already be past that step.
+        self.settled_answered();
         self.openings_continue();
     }
 
@@ -503,10 +511,9 @@ impl Engine {
         users.into_iter().flatten().all(|user| *user == User::Unknown || self.is_probe(vnr, user))
     }
 
-    /// Whether a user opened the device read-only under the kernel's name for it, as udev and others do with every device.
+    /// See [`User::is_probe`].
     pub(crate) fn is_probe(&self, vnr: VolumeNr, user: &User) -> bool {
         let Some(volume) = self.local.volumes.get(&vnr.0) else { return false };
-        let node = DeviceParams::new(volume.minor, 0).node();
-        matches!(user, User::Open { path, writes: false, .. } if *path != node)
+        user.is_probe(&DeviceParams::new(volume.minor, 0).node())
     }
 }

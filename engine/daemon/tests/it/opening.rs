@@ -89,7 +89,7 @@ fn role(cluster: &mut Cluster, n: usize) -> String {
     cluster.nodes[n].status().role.as_str().to_owned()
 }
 
-/// How often a file system moves; `make soak` lets it move more often.
+/// How often a file system moves; `make hunt` lets it move more often.
 fn moves() -> usize {
     std::env::var("PALISADE_MOVES").map_or(12, |moves| moves.parse().unwrap())
 }
@@ -122,6 +122,22 @@ fn a_file_system_moves_with_who_mounts_it() {
     }
     until("all let go", || (0..2).all(|n| role(&mut cluster, n) == "Secondary").then_some(()));
     ok("fsck.ext4", &[Path::new("-fn"), &device(&cluster.nodes[0])]);
+    cluster.down_equal();
+}
+
+/// Scripts that were written for the kernel's DRBD ask at once.
+#[test]
+fn the_status_after_the_last_close_shows_the_demotion() {
+    let mut cluster = patient_cluster(853);
+    let (path, at) = (device(&cluster.nodes[0]), cluster.nodes[0].dir.join("at"));
+    std::fs::create_dir(&at).unwrap();
+    ok("mkfs.ext4", &[Path::new("-q"), &path]);
+    assert_eq!(role(&mut cluster, 0), "Secondary");
+    for _ in 0..5 {
+        let script = ["--mount", "sh", "-ec", r#"mount "$0" "$1"; umount "$1""#].map(Path::new);
+        ok("unshare", &[&script[..], &[&path, &at]].concat());
+        assert_eq!(role(&mut cluster, 0), "Secondary");
+    }
     cluster.down_equal();
 }
 
