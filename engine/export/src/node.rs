@@ -13,14 +13,12 @@ use std::time::Duration;
 
 use palisade_os::Deadline;
 
-/// How long a detach waits for udev to let go of a device it is looking at.
-const UDEV_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a detach waits for a probe of the device. A user that `/proc` does not show may be one too: the kernel's scan
+/// for partitions, or the host's udev if the engine runs in a container.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Directories below `/dev/drbd` that are searched for links.
 const LINK_DEPTH_MAX: u32 = 4;
-
-/// How long the kernel may take to let go of a device after the last user.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds an error about a failed system call.
 pub(crate) fn system(what: impl Into<String>, hint: &'static str) -> impl FnOnce(io::Error) -> DeviceError {
@@ -193,10 +191,9 @@ impl Node {
         sys::open_block(self.dev, &usual, scratch, sys::Access { write: false, exclusive: true })
     }
 
-    /// Refuses when somebody uses the device. udev looks at every new device for a moment, which is
-    /// waited for.
+    /// Refuses when somebody uses the device. It waits for probes.
     pub fn refuse_if_used(&self) -> Result<(), DeviceError> {
-        let deadline = Deadline::after(UDEV_TIMEOUT);
+        let deadline = Deadline::after(PROBE_TIMEOUT);
         loop {
             let users = self
                 .some_users(&[])
@@ -204,7 +201,7 @@ impl Node {
             if users.is_empty() {
                 return Ok(());
             }
-            if deadline.is_over() || !users.iter().all(is_udev) {
+            if deadline.is_over() || !users.iter().all(|user| user.is_probe(&self.path)) {
                 // They may have left since the last search.
                 let users = self.users().unwrap_or(users);
                 return if users.is_empty() { Ok(()) } else { Err(self.in_use(users)) };
@@ -307,7 +304,7 @@ impl Node {
             return Err(error);
         }
         release(device).map_err(system(format!("releasing device {}", self.dev), "see the kernel log"))?;
-        let deadline = Deadline::after(RELEASE_TIMEOUT);
+        let deadline = Deadline::after(PROBE_TIMEOUT);
         while !released() {
             if deadline.is_over() {
                 keep().map_err(system(
@@ -441,10 +438,6 @@ fn ublk_number(entry: &Path) -> Option<u32> {
 /// Whether the kernel's DRBD has a device of that number. Without one the number is only a reserved name.
 pub(crate) fn is_kernel_drbd(dev: DevNumber) -> bool {
     Path::new(&format!("/sys/dev/block/{dev}")).exists()
-}
-
-fn is_udev(user: &User) -> bool {
-    matches!(user, User::Open { process, .. } if process.contains("udev"))
 }
 
 #[cfg(test)]

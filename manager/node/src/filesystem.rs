@@ -10,10 +10,11 @@ use anyhow::{Context, Result, anyhow, bail};
 use nix::errno::Errno;
 use nix::sys::stat::stat;
 use nix::sys::statvfs::statvfs;
-use palisade_os::child;
+use palisade_control::{ResourceStatus, Role};
 use palisade_os::error::report;
 use palisade_os::file::{self, failed};
 use palisade_os::mounts::{self, Mount};
+use palisade_os::{Deadline, child};
 
 use crate::tool;
 
@@ -76,7 +77,8 @@ pub fn format(name: &str, kind: &str, is_new: bool) -> Result<()> {
     // stays open until the end: that keeps other nodes from being promoted.
     let unreadable =
         |e: std::io::Error| anyhow!("cannot read {device} ({e}); is '{name}' in use on another node?");
-    let open = fs::File::options().read(true).write(true).open(&device).map_err(unreadable)?;
+    let open =
+        open_promoted(name, || fs::File::options().read(true).write(true).open(&device).map_err(unreadable))?;
     let mut start = Vec::new();
     (&open).take(PROBED_BYTES).read_to_end(&mut start).map_err(unreadable)?;
     let is_blank = start.get(..BLANK_BYTES).is_some_and(|start| start.iter().all(|byte| *byte == 0));
@@ -100,6 +102,22 @@ pub fn format(name: &str, kind: &str, is_new: bool) -> Result<()> {
         }
         found => Err(anyhow!("blkid: {}", found.reason())),
     }
+}
+
+/// Opens a device for writing, and waits until that has promoted this node: a write would fail before a slow peer's udev has
+/// finished with its new device. If the node stays Secondary, the caller's first request fails with the reason.
+fn open_promoted(name: &str, open: impl Fn() -> Result<fs::File>) -> Result<fs::File> {
+    let deadline = Deadline::after(tool::NEW_DEVICE_TIMEOUT);
+    let has_no_primary = |state: ResourceStatus| {
+        state.role != Role::Primary && state.connections.iter().all(|peer| peer.peer_role != Role::Primary)
+    };
+    let mut file = open()?;
+    while tool::state(name)?.is_some_and(has_no_primary) && !deadline.is_over() {
+        deadline.sleep(tool::POLL_INTERVAL);
+        // Each open starts another attempt, if the last one has failed.
+        file = open()?;
+    }
+    Ok(file)
 }
 
 pub fn mount(name: &str, at: &str) -> Result<()> {

@@ -19,6 +19,9 @@ pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long udev may keep a device open on a busy host.
 const UDEV_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The same for the device of a new volume. It can have no other user, so waiting delays no refusal.
+pub const NEW_DEVICE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Nodes that have just connected may still be agreeing on a roster, and udev may hold the device.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -53,7 +56,12 @@ pub fn promote(name: &str, force: bool) -> Result<()> {
 
 /// Makes this node Secondary. Retries while the device is open, because udev probes it after each promotion and write.
 pub fn demote(name: &str) -> Result<()> {
-    let deadline = Deadline::after(UDEV_TIMEOUT);
+    demote_within(name, UDEV_TIMEOUT)
+}
+
+/// The same, with another timeout.
+pub fn demote_within(name: &str, timeout: Duration) -> Result<()> {
+    let deadline = Deadline::after(timeout);
     loop {
         match drbdadm(&["secondary", name]) {
             Err(why) if format!("{why:#}").contains("(-12)") && !deadline.is_over() => {

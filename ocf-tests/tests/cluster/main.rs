@@ -26,6 +26,7 @@ mod options;
 mod outdating;
 mod paths;
 mod placement;
+mod probes;
 mod problems;
 mod proxmox;
 mod second_site;
