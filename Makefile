@@ -66,7 +66,7 @@ WANTS := $(ROOT)/lib/systemd/system/multi-user.target.wants
 AGENT_PAGES := agents.md fencing.md notify.md snapshot.md
 FIREWALL_SERVICES := $(notdir $(wildcard packaging/firewalld/*))
 UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules 99-palisade-scheduler.rules)
-LINTERS := $(addprefix lint-,format imports shell python alerts docs dependencies)
+LINTERS := $(addprefix lint-,rust tiers format imports shell python alerts docs dependencies)
 
 # One program under the names of its handlers, and in compat/ once more for the compatibility package.
 handlers = for name in $(2); do \
@@ -83,7 +83,7 @@ with_paths = sed 's|@SBINDIR@|$(PREFIX)/sbin|; s|@LIBDIR@|$(PREFIX)/lib/palisade
 
 .PHONY: help build build-tiebreaker install install-tiebreaker install-units install-firewall install-drbd-names \
 	install-linstor install-proxmox install-cockpit install-platforms uninstall deb deb-tiebreaker rpm image setup demo demo-down \
-	image-csi release sbom book demo-kubernetes stage check test bench soak fmt lint lint-sources lint-rust $(LINTERS) clean
+	image-csi release sbom book demo-kubernetes stage check test test-labs soak hunt bench fmt lint $(LINTERS) audit clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
@@ -288,22 +288,34 @@ stage:  ## install a development build in target/stage, for the labs
 check:  ## lint and test what has changed since main, or since BASE
 	ocf-tests/check $(BASE)
 
-test: setup  ## run the regression tests (as root)
-	ocf-tests/test-all $(TEST_ARGS)
+test: setup  ## lint, and run the quick tests and a failover under Pacemaker; 20 minutes (as root)
+	ocf-tests/run-tests test
+
+test-labs: setup  ## run the other cluster tests; 60 minutes, or THIRD=1, 2 or 3 of them (as root)
+	ocf-tests/run-tests labs $(THIRD:%=--third=%)
+
+soak: setup  ## run SHARD=1 to 5 of the long tests; 80 minutes each (as root)
+	$(if $(filter 1 2 3 4 5,$(SHARD)),,$(error choose a shard: make soak SHARD=1, 2, 3, 4 or 5))
+	ocf-tests/run-tests $(SHARD:%=soak-%)
+
+MINUTES := 60
+hunt: setup  ## run random campaigns and further repetitions for MINUTES=60 (as root)
+	ocf-tests/run-tests hunt --minutes='$(MINUTES)'
 
 bench: setup  ## benchmark throughput and latency against the raw disk and a comparable system (as root)
 	bench/bench $(BENCH_ARGS)
 
-soak: setup  ## run the long tests; list them with `ocf-tests/soak --list`, select with SOAK_ARGS
-	ocf-tests/soak $(SOAK_ARGS)
-
 fmt:  ## format the sources
 	$(CARGO) fmt --all
 
-lint: lint-sources lint-rust  ## check formatting, clippy, scripts, Python, links, citations, licences and advisories
+lint: $(LINTERS)  ## check formatting, clippy, scripts, Python, links, citations, licences and the tiers of the tests
 
-# Everything but clippy, which `make test` runs as part of its build.
-lint-sources: $(LINTERS)
+# Not part of `lint`, because its result changes without a commit.
+audit:  ## check the dependencies against the RustSec advisories, which it downloads
+	packaging/cargo-tool deny check advisories
+
+lint-tiers:
+	ocf-tests/run-tests --check
 
 lint-rust: lint-format
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
@@ -312,7 +324,7 @@ lint-format:
 	$(CARGO) fmt --all --check
 
 lint-shell:
-	shellcheck $$(git ls-files | xargs awk 'FNR == 1 && /^#!\/bin\/(ba)?sh/ { print FILENAME }')
+	shellcheck $$(git grep -InE '^#!/bin/(ba)?sh' | sed -n 's/:1:.*//p')
 
 lint-imports lint-python lint-dependencies:
 	packaging/$@

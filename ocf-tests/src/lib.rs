@@ -1,15 +1,17 @@
 //! What the tests of this crate share: the lab's nodes, an installed build, commands with limits.
 //!
 //! The tests themselves are in `tests/cluster/`; they need root, Debian 12 with the packages of
-//! `make setup`, and take minutes. Labs run side by side; a test that measures the machine has it alone.
+//! `make setup`, and take minutes. Each lab has a CPU to itself; see [`Turn`].
 #![allow(clippy::disallowed_methods)]
 #![forbid(unsafe_code)]
 
 pub mod cib;
+mod turn;
+
+pub use turn::Turn;
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -37,10 +39,11 @@ pub enum Error {
         output: String,
     },
     /// These tests make namespaces, mounts and loop devices.
-    #[error(
-        "cluster tests need root: run them as root, with `make test` or `cargo test -p palisade-ocf-tests`"
-    )]
+    #[error("cluster tests must run as root")]
     NotRoot,
+    /// The kernel refused to report or set the CPUs of a test.
+    #[error("cannot choose a CPU: {0}")]
+    Affinity(#[from] nix::Error),
     /// A file of the test could not be read or written.
     #[error("{path}: {source}")]
     File {
@@ -75,6 +78,20 @@ pub struct Ran {
     pub out: String,
     /// Standard error.
     pub err: String,
+}
+
+impl Ran {
+    /// The standard output of a command that had to succeed.
+    fn checked(self, command: String) -> Result<String, Error> {
+        if self.success {
+            return Ok(self.out);
+        }
+        Err(Error::Status {
+            command,
+            status: self.code.map_or_else(|| "a signal".to_owned(), |code| format!("status {code}")),
+            output: format!("{}{}", self.out, self.err),
+        })
+    }
 }
 
 impl From<Output> for Ran {
@@ -116,49 +133,8 @@ pub fn run<S: AsRef<OsStr>>(arguments: &[S], text: &str) -> Result<Ran, Error> {
 /// # Errors
 /// [`Error::Start`], or [`Error::Status`] when it ends with another status than 0.
 pub fn must<S: AsRef<OsStr>>(arguments: &[S]) -> Result<String, Error> {
-    let ran = run(arguments, "")?;
-    if ran.success {
-        return Ok(ran.out);
-    }
-    Err(Error::Status {
-        command: arguments.iter().map(|a| a.as_ref().to_string_lossy()).collect::<Vec<_>>().join(" "),
-        status: ran.code.map_or_else(|| "a signal".to_owned(), |code| format!("status {code}")),
-        output: format!("{}{}", ran.out, ran.err),
-    })
-}
-
-/// The right to use the machine, beside other tests or alone, also across processes.
-#[derive(Debug)]
-pub struct Turn {
-    _lock: File,
-}
-
-impl Turn {
-    /// Wait until nobody needs the machine alone.
-    ///
-    /// # Errors
-    /// [`Error::NotRoot`], or [`Error::File`] when the lock file cannot be made.
-    pub fn take() -> Result<Self, Error> {
-        Self::lock(File::lock_shared)
-    }
-
-    /// Wait until no other test runs, and keep the others waiting.
-    ///
-    /// # Errors
-    /// As [`Turn::take`].
-    pub fn alone() -> Result<Self, Error> {
-        Self::lock(File::lock)
-    }
-
-    fn lock(how: fn(&File) -> io::Result<()>) -> Result<Self, Error> {
-        if must(&["id", "-u"])?.trim() != "0" {
-            return Err(Error::NotRoot);
-        }
-        let path = PathBuf::from("/run/palisade-ocf-tests.lock");
-        let lock = File::create(&path).map_err(|source| Error::File { path: path.clone(), source })?;
-        how(&lock).map_err(|source| Error::File { path, source })?;
-        Ok(Self { _lock: lock })
-    }
+    run(arguments, "")?
+        .checked(arguments.iter().map(|a| a.as_ref().to_string_lossy()).collect::<Vec<_>>().join(" "))
 }
 
 /// What `make install` puts below a directory: `PALISADE_STAGE`, or built once per process.
@@ -176,13 +152,10 @@ pub fn staged() -> Result<PathBuf, Error> {
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| top().join("target"), PathBuf::from);
     let directory = target.join("stage");
-    must(&[
-        "make".into(),
-        "-C".into(),
-        top().into_os_string(),
-        "stage".into(),
-        format!("CARGO_TARGET_DIR={}", target.display()).into(),
-    ])?;
+    let mut make = palisade_testing::build_command("make");
+    make.arg("stage").current_dir(top()).env("CARGO_TARGET_DIR", &target);
+    let ran = make.output().map_err(|source| Error::Start { command: "make stage".to_owned(), source })?;
+    Ran::from(ran).checked("make stage".to_owned())?;
     *built = Some(directory.clone());
     Ok(directory)
 }

@@ -1,6 +1,6 @@
 """`with-pacemaker3` and its cache.
 
-Scripts stand in for debootstrap and apt, which take minutes. The step `pacemaker3` of `make test` runs the real ones.
+Scripts stand in for debootstrap and apt, which take minutes. The step `pacemaker3` of `make soak` runs the real ones.
 """
 
 import os

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{self, Permissions};
 use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -126,6 +127,22 @@ pub fn write_executable(path: impl AsRef<Path>, text: impl AsRef<[u8]>) {
     fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
 }
 
+/// A command that runs cargo from within a test. It lacks the variables that describe the test's package: the build script of
+/// ring watches them, so ring and all its dependents would be built again, here and in the next build outside.
+#[must_use]
+pub fn build_command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
+            .iter()
+            .any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()))
+        {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// The engine that `PALISADED` names. Without it, builds `palisaded`, which then lies beside `sibling` in the target
 /// directory.
 pub fn engine_beside(sibling: impl AsRef<Path>) -> PathBuf {
@@ -134,8 +151,19 @@ pub fn engine_beside(sibling: impl AsRef<Path>) -> PathBuf {
     }
     let release = sibling.as_ref().parent().is_some_and(|p| p.ends_with("release"));
     let profile = if release { "release" } else { "dev" };
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--package", "palisaded", "--profile", profile]);
+    let mut build = build_command(env!("CARGO"));
+    // With the package alone, its dependencies would be built again, with other features. Selecting a test adds those of tests.
+    build.args([
+        "build",
+        "--quiet",
+        "--workspace",
+        "--bin",
+        "palisaded",
+        "--test",
+        "kernel",
+        "--profile",
+        profile,
+    ]);
     assert!(build.status().unwrap().success(), "palisaded cannot be built");
     sibling.as_ref().with_file_name("palisaded")
 }

@@ -2,6 +2,7 @@
 //! else the units promise is tried by `packaging/systemd/test-units`.
 #![allow(clippy::unwrap_used)]
 
+use crate::servers::succeeds;
 use palisade_ocf_tests::{Lab, Turn, run, staged, top};
 use palisade_testing::Wait;
 use std::fs;
@@ -43,7 +44,7 @@ fn wait_for(lab: &Lab, node: &str, command: &str) {
 
 fn must(lab: &Lab, node: &str, command: &str) -> String {
     let path = "export PATH=/usr/lib/palisade/compat:$PATH";
-    lab.must_on(node, &["sh", "-c", &format!("{path}; {command}")]).unwrap()
+    succeeds(lab, node, &format!("{path}; {command}"))
 }
 
 /// Nodes with systemd, the units of the build and, for these, the names of drbd-utils.

@@ -150,7 +150,7 @@ fn a_replica_that_leaves_takes_its_snapshots_along() {
 }
 
 #[test]
-#[ignore = "takes two minutes; in ocf-tests/soak"]
+#[ignore = "takes two minutes; see ocf-tests/tiers.toml"]
 fn copies_resume_after_a_power_cut() {
     let _turn = Turn::take().unwrap();
     let lab = pools(4);

@@ -129,7 +129,7 @@ fn a_cluster_is_created_changed_and_destroyed() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn two_nodes_fail_over_with_a_power_switch() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);
@@ -182,7 +182,7 @@ fn two_nodes_fail_over_with_a_power_switch() {
 
 /// The lab's nodes share a kernel and have no watchdog. With `/dev/null`, sbd resets its node by itself.
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn sbd_resets_a_node_that_has_lost_quorum() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);

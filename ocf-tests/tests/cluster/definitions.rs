@@ -200,7 +200,7 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     let _turn = Turn::take().unwrap();
     let old = some_servers(3);

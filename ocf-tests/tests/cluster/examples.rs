@@ -2,9 +2,10 @@
 //! power cut of their node.
 #![allow(clippy::unwrap_used)]
 
+use palisade_testing::Wait;
 use std::fs;
-use std::time::{Duration, Instant};
 
+use crate::servers::shell;
 use palisade_ocf_tests::cib::meaning;
 use palisade_ocf_tests::{Lab, Turn, run, staged, top};
 
@@ -56,7 +57,7 @@ fn the_forms_of_an_example_mean_the_same() {
 
 /// pcs takes more than a second for each statement.
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn the_forms_of_every_example_mean_the_same() {
     // pcs asks systemd for the unit, and these nodes have none. `services.rs` runs that example.
     compare_forms(&examples().into_iter().filter(|name| name != "systemd").collect::<Vec<_>>());
@@ -174,19 +175,14 @@ fn configuration(file: &str) -> String {
 
 /// Waits until a shell command in a node succeeds, and gives its output; the node may be down meanwhile.
 fn wait_for(lab: &Lab, node: &str, command: &str) -> String {
-    let give_up = Instant::now() + Duration::from_secs(90);
-    loop {
-        let ran = lab.on(node, &["timeout", "5", "sh", "-c", command], "");
-        match ran {
-            Ok(ran) if ran.success => return ran.out,
-            last => assert!(
-                Instant::now() < give_up,
-                "{node}: '{command}' does not succeed: {last:?}\n{}",
-                lab.on(node, &["crm_mon", "-1rf"], "").unwrap().out
-            ),
+    Wait::seconds(90).until_ok(&format!("'{command}' on {node}"), || {
+        match lab.on(node, &["timeout", "5", "sh", "-c", command], "") {
+            Ok(ran) if ran.success => Ok(ran.out),
+            last => Err(std::fmt::from_fn(move |f| {
+                write!(f, "{last:?}\n{}", shell(lab, node, "crm_mon -1rf").out)
+            })),
         }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    })
 }
 
 /// Two nodes keep the data, charlie is a client. The power of the Primary is cut, and the client finds what it wrote.
@@ -236,7 +232,7 @@ fn survives_a_power_cut(service: &Service) {
 macro_rules! services {
     ($($name:ident: $service:expr;)*) => {
         $(#[test]
-        #[ignore = "minutes: part of ocf-tests/soak"]
+        #[ignore = "minutes: see ocf-tests/tiers.toml"]
         fn $name() {
             survives_a_power_cut(&$service);
         })*

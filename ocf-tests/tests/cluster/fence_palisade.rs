@@ -106,7 +106,7 @@ fn the_status_names_what_prevents_a_failover(lab: &Lab) {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn fencing_outlasts_its_obstacle_and_ignores_a_volume_with_one_copy() {
     let _turn = Turn::take().unwrap();
     let lab = postgresql();
@@ -234,7 +234,7 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn pgbench_keeps_every_commit_through_ten_power_cuts() {
     let _turn = Turn::take().unwrap();
     let lab = postgresql();

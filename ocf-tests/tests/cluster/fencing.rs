@@ -1,5 +1,5 @@
 //! Fencing with real Pacemaker: two faults of `ocf-tests/faults/fence-cycles`. The others, and drbd-utils' handlers,
-//! are in `ocf-tests/soak fencing`.
+//! are in the step `fencing` of `make soak`.
 
 use palisade_ocf_tests::{Turn, run, staged, top};
 

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use crate::servers::shell;
 use palisade_ocf_tests::{Lab, Ran, Turn, must, staged, top};
 use palisade_testing::Wait;
 use std::fmt::Write;
@@ -128,7 +129,7 @@ impl Satellites {
     }
 
     fn shell(&self, node: &str, line: &str) -> Ran {
-        self.lab.on(node, &["sh", "-c", line], "").unwrap()
+        shell(&self.lab, node, line)
     }
 
     /// Runs a line where the satellite runs.

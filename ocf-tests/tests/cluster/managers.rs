@@ -338,7 +338,7 @@ fn queue_job(lab: &Lab) -> String {
 
 /// Release 0.3.0 is commit 0796e498, which calls itself 0.2.0.
 #[test]
-#[ignore = "needs release 0.3.0: part of ocf-tests/soak"]
+#[ignore = "needs release 0.3.0: see ocf-tests/tiers.toml"]
 fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     let _turn = Turn::take().unwrap();
     let released = std::env::var("PALISADE_RELEASED_STAGE")

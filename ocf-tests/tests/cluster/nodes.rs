@@ -109,13 +109,13 @@ fn a_dead_server_is_replaced_under_load() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_dead_server_with_twenty_volumes_is_replaced_under_load() {
     replace_a_dead_server(20);
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_replacement_does_not_succeed_without_quorum() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
@@ -141,7 +141,7 @@ fn a_replacement_does_not_succeed_without_quorum() {
 
 /// The steps of docs/nodes-reference.md.
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_service_returns_after_two_of_its_three_servers_are_lost() {
     let _turn = Turn::take().unwrap();
     let names = ["--names", "alice,bob,charlie,dave,erin,frank"];
@@ -290,7 +290,7 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn members_of_a_cluster_are_reinstalled_and_retired() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
@@ -337,7 +337,7 @@ fn members_of_a_cluster_are_reinstalled_and_retired() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn an_interrupted_move_takes_its_service_off_the_node_that_leaves() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
@@ -454,7 +454,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn pacemaker_does_not_notice_an_upgrade_or_a_crash_of_an_engine() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);

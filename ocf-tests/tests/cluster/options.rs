@@ -1,8 +1,8 @@
 //! Options of drbd.conf that show in what reaches the disks, and in what programs for DRBD 8 see.
 #![allow(clippy::unwrap_used)]
 
+use crate::servers::succeeds;
 use palisade_ocf_tests::{Lab, Turn, staged};
-use std::time::{Duration, Instant};
 
 const CONFIGURATION: &str = "
 global { usage-count no; }
@@ -27,7 +27,7 @@ const MONITOR: &str = "palisade client sh -c 'cat /proc/drbd; palisade drbdadm s
 fn what_the_file_says_reaches_the_disks_and_old_monitors() {
     let _turn = Turn::take().unwrap();
     let lab = Lab::up(2, &staged().unwrap(), &["--no-cluster", "--disk-size", "100M"]).unwrap();
-    let must = |node: &str, command: &str| lab.must_on(node, &["sh", "-c", command]).unwrap();
+    let must = |node: &str, command: &str| succeeds(&lab, node, command);
     for node in ["alice", "bob"] {
         lab.write(node, "/etc/drbd.conf", CONFIGURATION).unwrap();
         must(node, "palisade drbdadm create-md r0 && palisade drbdadm up r0");
@@ -54,12 +54,7 @@ fn what_the_file_says_reaches_the_disks_and_old_monitors() {
             let status: serde_json::Value = serde_json::from_str(&status).unwrap();
             status[0]["devices"][0]["upper-pending"].as_u64().unwrap()
         };
-        let end = Instant::now() + Duration::from_secs(60);
-        let mut most = 0;
-        for _ in 0..40 {
-            most = most.max(pending());
-            assert!(Instant::now() < end);
-        }
+        let most = (0..40).map(|_| pending()).max().unwrap();
         must("alice", "touch /run/enough");
         // A probe of the device may read meanwhile, and reads have a limit of their own.
         assert!((2..=2 * 4).contains(&most), "{most} requests at a time");

@@ -1,8 +1,10 @@
 //! A connection with two paths: each network is cut in turn while the application writes.
 #![allow(clippy::unwrap_used)]
 
+use crate::servers::succeeds;
 use palisade_ocf_tests::{Lab, Turn, staged};
-use std::time::{Duration, Instant};
+use palisade_testing::Wait;
+use std::time::Instant;
 
 fn configuration(net: &str) -> String {
     format!(
@@ -58,19 +60,14 @@ impl Pair {
     }
 
     fn must(&self, node: &str, command: &str) -> String {
-        self.lab.must_on(node, &["sh", "-c", command]).unwrap()
+        succeeds(&self.lab, node, command)
     }
 
     fn until(&self, what: &str, done: impl Fn() -> bool) {
-        let end = Instant::now() + Duration::from_secs(120);
-        while !done() {
-            assert!(
-                Instant::now() < end,
-                "waited in vain for: {what}\n{}",
-                self.must("alice", "palisade drbdadm status r0; tail -n 40 /var/log/syslog")
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let log = std::fmt::from_fn(|f| {
+            f.write_str(&self.must("alice", "palisade drbdadm status r0; tail -n 40 /var/log/syslog"))
+        });
+        Wait::seconds(120).until_ok(what, || done().then_some(()).ok_or(&log));
     }
 
     fn is_whole(&self) -> bool {

@@ -188,7 +188,7 @@ fn cancelling_fails_if_the_new_replica_is_in_use() {
 }
 
 #[test]
-#[ignore = "waits for the takeover: part of ocf-tests/soak"]
+#[ignore = "waits for the takeover: see ocf-tests/tiers.toml"]
 fn a_job_outlives_its_node() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

@@ -152,7 +152,7 @@ fn a_dead_node_is_replaced_beside_an_asynchronous_replica_without_a_failed_write
 }
 
 #[test]
-#[ignore = "takes minutes; part of make soak"]
+#[ignore = "takes minutes; see ocf-tests/tiers.toml"]
 fn a_split_brain_is_resolved_while_the_last_holder_of_the_main_site_is_down() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
@@ -183,7 +183,7 @@ fn a_split_brain_is_resolved_while_the_last_holder_of_the_main_site_is_down() {
 }
 
 #[test]
-#[ignore = "takes minutes; part of make soak"]
+#[ignore = "takes minutes; see ocf-tests/tiers.toml"]
 fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

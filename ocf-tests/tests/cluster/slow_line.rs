@@ -2,6 +2,7 @@
 //! that of the reference's guide. Each relay is killed with a full buffer.
 #![allow(clippy::unwrap_used)]
 
+use crate::servers::succeeds;
 use palisade_ocf_tests::{Lab, Turn, staged};
 use palisade_testing::Wait;
 
@@ -42,7 +43,7 @@ struct ProxiedNodes(Lab);
 
 impl ProxiedNodes {
     fn must(&self, node: &str, command: &str) -> String {
-        self.0.must_on(node, &["sh", "-c", command]).unwrap()
+        succeeds(&self.0, node, command)
     }
 
     fn status(&self, node: &str) -> String {

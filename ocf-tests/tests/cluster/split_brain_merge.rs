@@ -178,7 +178,7 @@ fn both_sides_keep_their_writes() {
 }
 
 #[test]
-#[ignore = "takes a minute; in ocf-tests/soak"]
+#[ignore = "takes a minute; see ocf-tests/tiers.toml"]
 fn an_interrupted_merge_is_continued_or_undone() {
     let _turn = Turn::take().unwrap();
     let lab = divided(3);
@@ -222,7 +222,7 @@ fn an_interrupted_merge_is_continued_or_undone() {
 }
 
 #[test]
-#[ignore = "takes a minute; in ocf-tests/soak"]
+#[ignore = "takes a minute; see ocf-tests/tiers.toml"]
 fn a_foreign_file_under_the_name_of_a_copy_is_left_alone() {
     let _turn = Turn::take().unwrap();
     let lab = divided(2);
@@ -251,7 +251,7 @@ fn a_foreign_file_under_the_name_of_a_copy_is_left_alone() {
 }
 
 #[test]
-#[ignore = "takes a minute; in ocf-tests/soak"]
+#[ignore = "takes a minute; see ocf-tests/tiers.toml"]
 fn only_the_result_is_kept_after_an_interrupted_resync() {
     let _turn = Turn::take().unwrap();
     let lab = divided(2);
@@ -283,7 +283,7 @@ fn a_restored_side_does_not_bring_back_old_data() {
 }
 
 #[test]
-#[ignore = "takes a minute; in ocf-tests/soak"]
+#[ignore = "takes a minute; see ocf-tests/tiers.toml"]
 fn two_replicas_of_the_source_stay_connected() {
     let _turn = Turn::take().unwrap();
     let lab = forced_second_site(false);

@@ -1,7 +1,7 @@
 //! The capture checker, the citation checker and the cache of clean systems themselves, and that labs can run side by
-//! side. The other checks of the lab are in `ocf-tests/soak lab`.
+//! side. The other checks of the lab are in the step `lab` of `make soak`.
 
-use palisade_ocf_tests::{must, top};
+use palisade_ocf_tests::{Turn, must, top};
 
 #[test]
 fn capture_checker() {
@@ -24,5 +24,6 @@ fn cache_of_clean_systems() {
 
 #[test]
 fn a_lab_leaves_the_loop_devices_of_others_alone() {
+    let _turn = Turn::take().unwrap();
     must(&[top().join("ocf-tests/lab/test-lab.sh").display().to_string().as_str(), "loops"]).unwrap();
 }

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{NODES, job_of, servers, shell, shows, until};
+use crate::servers::{NODES, job_of, servers, shell, shows, succeeds, until};
 use palisade_ocf_tests::{Lab, Turn};
 
 const THREE: &str = "--size 8M --on alice,bob --tiebreaker charlie";
@@ -24,9 +24,7 @@ impl PoolServers {
 
     #[track_caller]
     fn run(&self, node: &str, line: &str) -> String {
-        let ran = shell(&self.0, node, line);
-        assert!(ran.success, "{node}# {line}\n{}{}", ran.out, ran.err);
-        ran.out.trim().to_owned()
+        succeeds(&self.0, node, line).trim().to_owned()
     }
 
     #[track_caller]

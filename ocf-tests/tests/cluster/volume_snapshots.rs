@@ -72,7 +72,7 @@ fn guaranteed(lab: &Lab, node: &str) {
 }
 
 #[test]
-#[ignore = "takes a minute; in ocf-tests/soak"]
+#[ignore = "takes a minute; see ocf-tests/tiers.toml"]
 fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);
@@ -488,7 +488,7 @@ fn a_half_restored_volume_is_never_served() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_service_stays_stopped_until_it_is_restored() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);
@@ -539,7 +539,7 @@ for path in glob.glob("/var/lib/volumes/web.*"):
     os.setxattr(path, "user.palisade.snapshot", b":".join(tag))'"#;
 
 #[test]
-#[ignore = "a minute: part of ocf-tests/soak"]
+#[ignore = "a minute: see ocf-tests/tiers.toml"]
 fn a_schedule_deletes_only_its_own_snapshots() {
     let _turn = Turn::take().unwrap();
     let lab = pools(4);
@@ -600,7 +600,7 @@ fn a_schedule_deletes_only_its_own_snapshots() {
 }
 
 #[test]
-#[ignore = "needs a lab of its own: part of ocf-tests/soak"]
+#[ignore = "needs a lab of its own: see ocf-tests/tiers.toml"]
 fn deleting_a_volume_detaches_its_snapshots() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);

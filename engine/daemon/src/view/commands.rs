@@ -9,7 +9,7 @@ use palisade_control::{Payload, Refusal, Reply, ViewList, code};
 const NAME_LEN_MAX: usize = 64;
 
 impl Engine {
-    /// Carries out `view list`.
+    /// Carries out `snapshots view list`.
     pub(crate) fn list_views(&mut self, to: ReplyTo) {
         let views = self.views.list.iter().map(View::status).collect();
         let list = ViewList { views, checkpoints: self.checkpoints.status() };
@@ -33,7 +33,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Carries out `view delete`.
+    /// Carries out `snapshots view delete`.
     pub(crate) fn delete_view(&mut self, to: ReplyTo, name: String, force: bool) -> Result<(), Refusal> {
         self.check_views_idle()?;
         check_name("view", &name).map_err(refuse)?;
@@ -62,7 +62,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Carries out `view forget`. A checkpoint can vanish at any time, so a script must be able to forget one that has.
+    /// Carries out `snapshots view forget`. A checkpoint can vanish at any time, so a script must be able to forget one that has.
     pub(crate) fn delete_checkpoint(&mut self, to: ReplyTo, name: &str) -> Result<(), Refusal> {
         self.check_views_idle()?;
         check_name("checkpoint", name).map_err(refuse)?;

@@ -41,7 +41,7 @@ pub(super) struct Creation {
 }
 
 impl Engine {
-    /// Carries out `view create`.
+    /// Carries out `snapshots view create`.
     pub(crate) fn create_view(&mut self, to: ReplyTo, request: NewView) -> Result<(), Refusal> {
         self.check_views_idle()?;
         self.check_request(&request).map_err(refuse)?;

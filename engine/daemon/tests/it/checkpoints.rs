@@ -194,7 +194,7 @@ fn everything_has_changed_if_the_disk_was_reverted_below_its_device() {
 }
 
 #[test]
-#[ignore = "needs the engine of release 0.1.0 in PALISADED_RELEASED; `make soak SOAK_ARGS=upgrade` builds it"]
+#[ignore = "needs the engine of release 0.1.0 in PALISADED_RELEASED; see ocf-tests/tiers.toml"]
 fn a_released_engine_opens_a_stamped_disk_and_everything_has_changed_after_it() {
     let (_, mut cluster) = tracked(false);
     for program in [Some(std::env::var_os("PALISADED_RELEASED").unwrap().into()), None] {

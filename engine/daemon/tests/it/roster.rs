@@ -384,7 +384,7 @@ fn under_load(cluster: &mut Cluster, primary: usize, change: impl FnOnce(&mut Cl
 }
 
 #[test]
-#[ignore = "needs the engine of a release in PALISADED_RELEASED; `make soak SOAK_ARGS=upgrade` builds it"]
+#[ignore = "needs the engine of a release in PALISADED_RELEASED; see ocf-tests/tiers.toml"]
 fn a_rolling_upgrade_and_downgrade_under_load() {
     let released = std::path::PathBuf::from(std::env::var_os("PALISADED_RELEASED").unwrap());
     let release_has_roster = std::env::var("PALISADE_RELEASE").as_deref() != Ok("13b817ad");

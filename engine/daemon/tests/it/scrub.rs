@@ -445,7 +445,7 @@ fn an_unreadable_block_is_rewritten_until_the_disk_has_failed_too_often() {
 }
 
 #[test]
-#[ignore = "needs the engine of release 0.1.0 in PALISADED_RELEASED; `make soak SOAK_ARGS=upgrade` builds it"]
+#[ignore = "needs the engine of release 0.1.0 in PALISADED_RELEASED; see ocf-tests/tiers.toml"]
 fn a_released_engine_gets_no_scrub_packets() {
     let mut cluster = Cluster::prepare(&setup(2));
     cluster.nodes[1].program = Some(std::env::var_os("PALISADED_RELEASED").unwrap().into());

@@ -199,7 +199,7 @@ fn three_terms() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn five_terms() {
     explore(5);
 }

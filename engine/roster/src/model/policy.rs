@@ -489,7 +489,7 @@ fn one_fault() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn two_writes_or_two_faults() {
     explore(2, 1);
     assert_eq!(TIEBREAKER.with(1, 2).counterexample(None), None);

@@ -80,13 +80,13 @@ worlds! {
     two_nodes_with_fencing: <2, 2> cluster(2).fencing();
     every_message_apart: <3, 2> cluster(0).focus(Focus::Both);
 
-    #[ignore = "minutes: part of ocf-tests/soak"]
+    #[ignore = "minutes: see ocf-tests/tiers.toml"]
     four_voters: <4, 2> cluster(1);
-    #[ignore = "minutes: part of ocf-tests/soak"]
+    #[ignore = "minutes: see ocf-tests/tiers.toml"]
     five_voters: <5, 2> cluster(0);
-    #[ignore = "minutes: part of ocf-tests/soak"]
+    #[ignore = "minutes: see ocf-tests/tiers.toml"]
     a_readmitted_voter_decides: <3, 2> cluster(2).wipes(1);
-    #[ignore = "minutes: part of ocf-tests/soak"]
+    #[ignore = "minutes: see ocf-tests/tiers.toml"]
     two_lost_caches: <3, 2> cluster(1).crashes(2).focus(Focus::Data);
 }
 

@@ -81,7 +81,7 @@ impl Run {
         (0..self.replicas).flat_map(|n| self.blocks_on(n)).collect()
     }
 
-    /// Keeps one side of a split brain, as `palisade split-brain resolve` does.
+    /// Keeps one side of a split brain, as `palisade volume split-brain resolve` does.
     fn resolve(&mut self) {
         self.demote_all();
         let status = self.story.runner.status();
@@ -218,7 +218,7 @@ fn a_restored_node_costs_no_write_on_another_disk() {
 }
 
 #[test]
-#[ignore = "takes minutes; part of make soak"]
+#[ignore = "takes minutes; see ocf-tests/tiers.toml"]
 fn a_restored_node_costs_no_write_in_many_more_runs() {
     check(restore, 200..5000);
 }
@@ -229,7 +229,7 @@ fn a_forced_promotion_keeps_the_lineage_and_the_absent_disks() {
 }
 
 #[test]
-#[ignore = "takes minutes; part of make soak"]
+#[ignore = "takes minutes; see ocf-tests/tiers.toml"]
 fn a_forced_promotion_keeps_them_in_many_more_runs() {
     check(force, 200..5000);
 }

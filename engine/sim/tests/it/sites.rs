@@ -244,7 +244,7 @@ fn a_forced_learner_has_an_earlier_state_and_overwrites_nothing() {
 }
 
 #[test]
-#[ignore = "takes minutes; part of make soak"]
+#[ignore = "takes minutes; see ocf-tests/tiers.toml"]
 fn a_forced_learner_has_an_earlier_state_in_many_more_runs() {
     assert!((30..1000).filter(|seed| disaster(*seed)).count() > 50, "too few runs have met a resync");
 }

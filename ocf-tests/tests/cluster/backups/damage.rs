@@ -108,7 +108,7 @@ fn a_backup_with_a_damaged_definition_is_damaged() {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge: part of ocf-tests/soak"]
+#[ignore = "needs programs from conda-forge: see ocf-tests/tiers.toml"]
 fn a_new_restic_repairs_packs_without_an_administrator() {
     let _turn = Turn::take().unwrap();
     let lab = &configured();

@@ -16,7 +16,7 @@ fn slow_backup(lab: &Lab) -> std::process::Child {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn earlier_backups_survive_every_fault_and_the_next_one_continues() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

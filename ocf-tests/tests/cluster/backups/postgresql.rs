@@ -4,7 +4,7 @@ use super::*;
 use crate::servers::{Load, create_cluster};
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn postgresql_is_intact_in_ten_backups_with_failovers() {
     const SIZE: u64 = 1024 * MIB;
     const CLIENT: &str = "-h /run/postgresql_db -U postgres";

@@ -4,7 +4,7 @@ use super::*;
 
 /// MinIO, and the newest restic on alice beside Debian's on bob.
 #[test]
-#[ignore = "needs programs from conda-forge: part of ocf-tests/soak"]
+#[ignore = "needs programs from conda-forge: see ocf-tests/tiers.toml"]
 fn a_schedule_keeps_backups_in_s3() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

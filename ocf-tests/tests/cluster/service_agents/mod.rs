@@ -38,7 +38,7 @@ fn ipv4_address() {
 }
 
 #[test]
-#[ignore = "waits for leases: part of ocf-tests/soak"]
+#[ignore = "waits for leases: see ocf-tests/tiers.toml"]
 fn ipv6_address() {
     passes("address.sh fd43::100 fd43::1/64 fd43::2/64");
 }
@@ -49,7 +49,7 @@ fn postgresql() {
 }
 
 #[test]
-#[ignore = "needs MariaDB: part of ocf-tests/soak"]
+#[ignore = "needs MariaDB: see ocf-tests/tiers.toml"]
 fn mariadb() {
     passes("mysql.sh");
 }
@@ -60,7 +60,7 @@ fn systemd_unit() {
 }
 
 #[test]
-#[ignore = "a minute: part of ocf-tests/soak"]
+#[ignore = "a minute: see ocf-tests/tiers.toml"]
 fn no_monitor_fails_under_overload() {
     let _turn = Turn::alone().unwrap();
     run("overload.sh");
@@ -101,7 +101,7 @@ fn await_attributes(lab: &Lab, value: u8) {
 }
 
 #[test]
-#[ignore = "a minute: part of ocf-tests/soak"]
+#[ignore = "a minute: see ocf-tests/tiers.toml"]
 fn an_address_moves_only_to_a_better_link() {
     // It checks the documented time of a move.
     let _turn = Turn::alone().unwrap();
@@ -138,7 +138,7 @@ fn an_address_moves_only_to_a_better_link() {
 }
 
 #[test]
-#[ignore = "a minute: part of ocf-tests/soak"]
+#[ignore = "a minute: see ocf-tests/tiers.toml"]
 fn a_lease_outlasts_pacemaker_but_not_a_hang() {
     const LONGER_THAN_THE_LEASE: Duration = Duration::from_secs(7);
     let _turn = Turn::take().unwrap();

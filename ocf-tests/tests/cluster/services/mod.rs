@@ -282,7 +282,7 @@ fn keeps_its_data(lab: &Lab, kind: &str, write: (&str, &str), read: &str) {
 }
 
 #[test]
-#[ignore = "needs MariaDB: part of ocf-tests/soak"]
+#[ignore = "needs MariaDB: see ocf-tests/tiers.toml"]
 fn a_table_of_mariadb_outside_the_volume_is_reported() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -302,7 +302,7 @@ fn a_table_of_mariadb_outside_the_volume_is_reported() {
 
 /// NFS and LIO need a kernel of their own: `ocf-tests/vmlab/test-exports`.
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn the_other_kinds_run_and_move() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -349,7 +349,7 @@ fn define_guest(lab: &Lab) {
 
 /// The guest has no operating system, so it never obeys a shutdown, and each stop waits for its timeout.
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_guest_boots_on_the_other_node_after_a_power_cut() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -385,7 +385,7 @@ fn a_guest_boots_on_the_other_node_after_a_power_cut() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn every_format_of_a_dry_run_means_the_same() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();

@@ -177,7 +177,7 @@ fn another_host_with_the_address_of_a_service_is_reported() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_drill_finds_a_standby_that_cannot_start_the_service() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -250,7 +250,7 @@ fn a_drill_finds_a_standby_that_cannot_start_the_service() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_guest_moves_without_a_restart() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -284,7 +284,7 @@ fn a_guest_moves_without_a_restart() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_guest_on_the_vhost_socket_moves_without_a_restart() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();

@@ -34,7 +34,7 @@ fn assert_secret_is_kept(lab: &Lab) {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_database_keeps_its_settings_through_a_recovery_and_on_a_new_node() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(4);
@@ -125,7 +125,7 @@ fn a_database_keeps_its_settings_through_a_recovery_and_on_a_new_node() {
 }
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn block_exports_authenticate_their_clients_after_a_power_cut() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -193,7 +193,7 @@ const IMAGES: &str = r#"set -e
     podman save -m localhost/web:1 localhost/web:2 | ssh bob 'cat > /root/images.tar'"#;
 
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn a_container_keeps_its_data_and_survives_a_bad_image() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
@@ -234,7 +234,7 @@ fn a_container_keeps_its_data_and_survives_a_bad_image() {
 
 /// The nodes' kernel has no NFS server, so Pacemaker's dummy agent stands in for the two of NFS, and a web server listens.
 #[test]
-#[ignore = "minutes: part of ocf-tests/soak"]
+#[ignore = "minutes: see ocf-tests/tiers.toml"]
 fn nfs_has_one_export_for_each_allowed_network() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();

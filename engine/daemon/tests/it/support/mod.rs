@@ -104,8 +104,11 @@ impl Default for Setup {
 pub fn engine() -> PathBuf {
     match option_env!("CARGO_BIN_EXE_palisaded") {
         Some(own) => std::env::var_os("PALISADED").map_or_else(|| own.into(), PathBuf::from),
-        // Tests are in a folder beside the programs.
-        None => palisade_testing::engine_beside(std::env::current_exe().unwrap().parent().unwrap()),
+        None => palisade_testing::engine_beside(
+            option_env!("CARGO_BIN_EXE_palisade")
+                .or(option_env!("CARGO_BIN_EXE_palisade-tiebreaker"))
+                .unwrap(),
+        ),
     }
 }
 
