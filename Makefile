@@ -317,8 +317,9 @@ audit:  ## check the dependencies against the RustSec advisories, which it downl
 lint-tiers:
 	ocf-tests/run-tests --check
 
+# The build runs clippy (packaging/lint-tests), and cargo repeats the warnings of what it has built before.
 lint-rust: lint-format
-	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
+	$(CARGO) build --workspace --all-targets --locked --config 'build.warnings="deny"'
 
 lint-format:
 	$(CARGO) fmt --all --check

@@ -1,4 +1,4 @@
-//! Some seeds with faults hold every invariant. `make test` runs hundreds.
+//! Some seeds with faults hold every invariant. The tiers of `ocf-tests/tiers.toml` run more.
 
 use palisade_sim::plan::{Family, Plan};
 use palisade_sim::seeds;

@@ -10,10 +10,10 @@ use palisade_node::overview::Overview;
 use palisade_node::snapshot::schedule::Schedule;
 use palisade_node::state::is_in_use;
 use palisade_node::transport::CONNECT_TIMEOUT;
-use palisade_node::{pending as stored, snapshot};
+use palisade_node::{pending as stored, snapshot, tool};
 use palisade_os::human;
 use palisade_remote::enrol::Parties;
-use palisade_remote::nodes::{Node, Nodes};
+use palisade_remote::nodes::{self, Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::{catalog, dry_run, leftovers, pending};
 use palisade_ui::{Errors, notice, outln};
@@ -193,11 +193,10 @@ fn check_has_users_and_data(nodes: &Nodes, layout: &Layout, keep: &str) -> Resul
         rosters.all(|roster| roster.holders.is_empty() || roster.holders.iter().any(is_member)),
         "'{name}' on {keep} does not include the nodes that have its current data; keep another node"
     );
-    let is_dropped_user = |(node, state): &&(String, Option<ResourceStatus>)| {
-        layout.member(node).is_none() && state.as_ref().is_some_and(is_in_use)
-    };
-    if let Some((node, _)) = states.iter().find(is_dropped_user) {
-        bail!(
+    for (node, _) in states.iter().filter(|(node, state)| layout.member(node).is_none() && state.is_some()) {
+        let state = tool::after_probes(|| nodes::state(nodes.get(node)?, name))?;
+        ensure!(
+            !state.as_ref().is_some_and(is_in_use),
             "'{name}' is in use on {node}, which its file on {keep} does not include; keep {node}, or stop using it there first"
         );
     }

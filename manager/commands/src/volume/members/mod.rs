@@ -23,6 +23,7 @@ use palisade_control::Role;
 use palisade_node::message::Task;
 use palisade_node::pending::Task as Step;
 use palisade_node::state::{is_in_use, is_up_to_date};
+use palisade_node::tool;
 use palisade_remote::attempt::{self, Cancelled};
 use palisade_remote::dry_run;
 use palisade_remote::enrol::Parties;
@@ -274,7 +275,10 @@ fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
         if view.layout.member(host).is_some() {
             let may_have_writes =
                 view.state(host).is_some_and(is_up_to_date) && !view.has_equal_copy(host)?;
-            if may_have_writes || view.state(host).is_some_and(is_in_use) {
+            let is_still_used = || -> Result<bool> {
+                Ok(tool::after_probes(|| state(view.nodes.get(host)?, name))?.as_ref().is_some_and(is_in_use))
+            };
+            if may_have_writes || view.state(host).is_some_and(is_in_use) && is_still_used()? {
                 bail!("{host} is in use, or may have the newest data");
             }
             let update = view.update(vec![Edit::RemoveMember(host.clone())])?;
