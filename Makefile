@@ -291,10 +291,10 @@ check:  ## lint and test what has changed since main, or since BASE
 test: setup  ## lint, and run the quick tests and a failover under Pacemaker; 20 minutes (as root)
 	ocf-tests/run-tests test
 
-test-labs: setup  ## run the other cluster tests; 60 minutes, or THIRD=1, 2 or 3 of them (as root)
+test-labs: setup  ## run the slower tests and the other labs, or THIRD=1, 2 or 3 of them (as root)
 	ocf-tests/run-tests labs $(THIRD:%=--third=%)
 
-soak: setup  ## run SHARD=1 to 5 of the long tests; 80 minutes each (as root)
+soak: setup  ## run SHARD=1 to 5 of the long tests (as root)
 	$(if $(filter 1 2 3 4 5,$(SHARD)),,$(error choose a shard: make soak SHARD=1, 2, 3, 4 or 5))
 	ocf-tests/run-tests $(SHARD:%=soak-%)
 

@@ -150,13 +150,14 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     // It does not wait for a node that cannot continue.
     write(&format!("version = 1\n{}", ["three", "four"].map(volume).concat()));
     let kill = "until grep -qF '[2/' /tmp/said; do kill -0 $! || exit; done; kill -STOP $!";
-    let killed = "systemctl stop palisade-manager; kill -KILL $!";
+    // A request that is still running there would start a manager that is only stopped.
+    let killed = "systemctl mask --now palisade-manager; kill -KILL $!";
     succeeds(&lab, "dave", &format!(": >/tmp/said; {APPLY} >/tmp/said 2>&1 & {kill}; {killed}"));
     shows(&lab, "charlie", "palisade manager status", "port 7787");
     let later = format!("echo \"version = 1\n{}\" | palisade config apply -", volume("four"));
     shows(&lab, "charlie", &format!("{later} --dry-run 2>&1"), "is not finished, so this plan may change");
     fails(&lab, "charlie", &later, &["is unfinished on dave, which is not responding"]);
-    succeeds(&lab, "dave", "systemctl start palisade-manager");
+    succeeds(&lab, "dave", "systemctl unmask palisade-manager && systemctl start palisade-manager");
     succeeds(&lab, "alice", &format!("palisade job wait {}", job_of(&lab, "alice", "config apply")));
 
     succeeds(&lab, "dave", "systemctl stop ssh palisade-manager");
