@@ -141,7 +141,7 @@ long wrap(long number, long ring, long submit, long wanted, long flags, long arg
  */
 int clock_gettime(clockid_t clock, struct timespec *time)
 {
-	if (clock == CLOCK_MONOTONIC) {
+	if (clock == CLOCK_MONOTONIC || clock == CLOCK_BOOTTIME) {
 		now_ns += READING_NS;
 		*time = (struct timespec){ .tv_sec = now_ns / SECOND_NS, .tv_nsec = now_ns % SECOND_NS };
 		return 0;

@@ -46,7 +46,7 @@ pub struct Core {
     pub(crate) features: Features,
     /// See [`Core::with_roster`].
     pub(crate) offers_roster: bool,
-    /// See [`Core::without_leases`].
+    /// See [`Core::use_leases`].
     pub(crate) uses_leases: bool,
     /// Sectors of a chunk; see [`Core::with_scrub`].
     pub(crate) scrub_chunk: Option<u64>,

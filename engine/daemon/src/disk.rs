@@ -12,7 +12,7 @@ mod device;
 pub mod sealed;
 mod stamp;
 
-use crate::core_api::{Backing as CoreBacking, IoError, IoId, Measured, Time};
+use crate::core_api::{Backing as CoreBacking, IoError, IoId, Measured};
 use crate::ring::{Fd, Op};
 pub use blocks::Blocks;
 use blocks::Unmap;
@@ -39,7 +39,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Memory alignment that direct I/O needs at most; payloads aligned worse are copied.
 const MEMORY_ALIGN: usize = 512;
@@ -373,9 +373,7 @@ impl Backing {
     /// What lets a front end read the data device, `len_max` bytes at a time.
     pub fn grant(&self, ReadGrant { size, until }: ReadGrant, len_max: u64) -> Grant {
         let (disk, block) = (Arc::clone(&self.data.file), self.data.logical.into());
-        // In this order, a pause between the two readings of the clock only shortens the grant.
-        let (before, now) = (Instant::now(), Time(crate::sys::now_ns()));
-        Grant { disk, size, block, len_max, until: before + until.since(now) }
+        Grant { disk, size, block, len_max, until: Duration::from_nanos(until.0) }
     }
 
     /// A write.

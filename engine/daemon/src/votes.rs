@@ -4,8 +4,9 @@ use crate::core_api::{Command, Core, Input, IoError, IoId, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use bytes::Bytes;
-use palisade_control::{Refusal, RosterSettings, Settings, code};
+use palisade_control::{Refusal, Settings, code};
 use palisade_core::io::Ledger;
+use palisade_host::system::may_be_virtual;
 use palisade_metadata::vote_file::{self, VoteFile};
 use std::io;
 
@@ -13,10 +14,7 @@ impl Engine {
     /// Gives a new core the roster and opens the file, if the settings enable that. Otherwise removes the file.
     pub(crate) fn set_up_roster(&mut self, core: Core) -> Result<Core, Refusal> {
         let settings = match (Settings::load(), self.record.settings.filter(|_| self.record.resumes)) {
-            (Ok(all), _) => RosterSettings {
-                roster: all.has_roster(&self.name),
-                read_leases: all.has_read_leases(&self.name),
-            },
+            (Ok(all), _) => all.of_engine(&self.name, may_be_virtual()),
             (Err(e), Some(previous)) => {
                 tracing::warn!("{}: using the previous engine's settings: {e}", self.name);
                 previous
@@ -37,8 +35,9 @@ impl Engine {
             tracing::warn!("{name}: cannot read {path}: {e}; this node does not vote until it is readmitted");
         }
         self.votes = Some(file);
-        let core = core.with_roster();
-        Ok(if settings.read_leases { core } else { core.without_leases() })
+        let mut core = core.with_roster();
+        core.use_leases(settings.read_leases);
+        Ok(core)
     }
 
     /// Gives the core what the file has of a new volume.

@@ -273,6 +273,11 @@ pub enum User {
         /// Its kernel name, such as `dm-3`.
         device: String,
     },
+    /// LIO or nvmet exports it, or a device on top of it.
+    Target {
+        /// The backstore or namespace in configfs.
+        object: PathBuf,
+    },
     /// A process has it open.
     Open {
         /// Process identifier.
@@ -294,13 +299,13 @@ pub enum User {
 }
 
 impl User {
-    /// Whether it has the device open to write. Of a device on top of this one that shows only when it writes.
+    /// Whether it has the device open to write. Of a target, or a device on top of this one, that shows only when it writes.
     #[must_use]
     pub fn writes(&self) -> bool {
         match self {
             Self::Mount { writes, .. } | Self::Open { writes, .. } => *writes,
             Self::Swap => true,
-            Self::Holder { .. } | Self::Mounting { .. } | Self::Unknown => false,
+            Self::Holder { .. } | Self::Target { .. } | Self::Mounting { .. } | Self::Unknown => false,
         }
     }
 
@@ -325,6 +330,7 @@ impl fmt::Display for User {
             }
             Self::Swap => f.write_str("used as swap space"),
             Self::Holder { device } => write!(f, "held by block device {device}"),
+            Self::Target { object } => write!(f, "exported by {}", object.display()),
             Self::Open { pid, process, .. } => write!(f, "held open by {process} (PID {pid})"),
             Self::Mounting { pid } => write!(f, "being mounted (PID {pid})"),
             Self::Unknown => f.write_str("held open by the kernel, or by a process in another container"),

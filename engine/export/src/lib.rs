@@ -35,6 +35,7 @@ mod pages;
 mod reserved;
 mod stale_views;
 mod sys;
+mod targets;
 mod thread;
 mod ublk;
 mod users;

@@ -191,7 +191,7 @@ impl Node {
         sys::open_block(self.dev, &usual, scratch, sys::Access { write: false, exclusive: true })
     }
 
-    /// Refuses when somebody uses the device. It waits for probes.
+    /// Fails if the device is in use, after waiting for probes.
     pub fn refuse_if_used(&self) -> Result<(), DeviceError> {
         let deadline = Deadline::after(PROBE_TIMEOUT);
         loop {

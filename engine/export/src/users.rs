@@ -1,8 +1,9 @@
-//! Who uses a block device: mounts, swap, stacked devices and open descriptors, as `/proc` and
+//! Who uses a block device: mounts, swap, stacked devices, storage targets and open descriptors, as `/proc` and
 //! `/sys` show them. The device itself is never opened: closing it again could wait for the engine.
 
 use crate::User;
 use crate::sys::{DevNumber, block_device_of};
+use crate::targets::target_of;
 use palisade_os::mounts;
 use rustix::fs::Dir;
 use std::collections::{BTreeSet, HashSet};
@@ -36,6 +37,7 @@ pub(crate) fn users_of(dev: DevNumber) -> io::Result<Vec<User>> {
         users.extend(of_process(pid, dev, &mut namespaces));
     }
     users.extend(holders(dev));
+    users.extend(target_of(dev, &[]));
     if is_swap(dev) {
         users.insert(User::Swap);
     }
@@ -48,6 +50,10 @@ pub(crate) fn users_of(dev: DevNumber) -> io::Result<Vec<User>> {
 /// others have open. So the newest processes come first, because they open devices, and engines last: one that uses a
 /// device has locked it ([`engines_at`]). If a writer among the `previous` users still writes, processes are not even listed.
 pub(crate) fn some_users_of(dev: DevNumber, node: &Path, previous: &[User]) -> io::Result<Vec<User>> {
+    // No other user may hide it, because its writes must be durable.
+    if let Some(target) = target_of(dev, previous) {
+        return Ok(vec![target]);
+    }
     if let Some(User::Open { pid, .. } | User::Mount { pid, .. }) = previous.iter().find(|user| user.writes())
     {
         let users = BTreeSet::from_iter(of_process(*pid, dev, &mut HashSet::new()));

@@ -219,7 +219,11 @@ impl<'a> Watcher<'a> {
         let announced = |user: &User| match user {
             User::Mount { .. } => self.mounts.is_some(),
             User::Open { path, .. } => self.opens.is_some() && *path == self.node.path,
-            User::Swap | User::Holder { .. } | User::Mounting { .. } | User::Unknown => false,
+            User::Swap
+            | User::Holder { .. }
+            | User::Target { .. }
+            | User::Mounting { .. }
+            | User::Unknown => false,
         };
         let interval = match usage.users.as_slice() {
             [] => None,

@@ -2,10 +2,8 @@
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
-use nix::time::ClockId;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::time::Duration;
 
 /// The signal that asks for an orderly end.
 pub const TERMINATE: i32 = libc::SIGTERM;
@@ -32,9 +30,20 @@ pub fn take_signal(fd: BorrowedFd<'_>) -> Option<u32> {
     info.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
-/// Nanoseconds of `CLOCK_MONOTONIC`, which stands still while the machine is suspended.
+/// The time of a core: nanoseconds since the boot.
 #[must_use]
 pub fn now_ns() -> u64 {
-    // Through the C library: rustix would first have to find the vDSO, with system calls of its own.
-    ClockId::CLOCK_MONOTONIC.now().map_or(0, |time| Duration::from(time).as_nanos() as u64)
+    palisade_os::clock::uptime().as_nanos() as u64
+}
+
+/// Whether a hypervisor may pause this machine together with its clocks. Only x86 tells a process that there is none.
+#[must_use]
+pub fn may_be_virtual() -> bool {
+    cfg_select! {
+        target_arch = "x86_64" => {
+            const HYPERVISOR_PRESENT: u32 = 1 << 31;
+            std::arch::x86_64::__cpuid(1).ecx & HYPERVISOR_PRESENT != 0
+        }
+        _ => true,
+    }
 }

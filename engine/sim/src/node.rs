@@ -318,11 +318,11 @@ impl Node {
     pub fn boot(&self, id: NodeId, seed: [u8; 32]) -> Core {
         let config =
             CoreConfig { name: "r0".into(), node_id: id, resource: self.config.resource.clone(), seed };
-        let core = Core::new(config).with_kernel_pace().without(self.config.without);
+        let mut core = Core::new(config).with_kernel_pace().without(self.config.without);
+        core.use_leases(self.config.leases);
         let scrubs = self.config.scrub && !self.config.kernel;
         let core = if scrubs { core.with_scrub(crate::scrub::CHUNK) } else { core };
         match (self.config.kernel, self.config.kernel_18) {
-            (false, _) if self.config.roster && !self.config.leases => core.with_roster().without_leases(),
             (false, _) if self.config.roster => core.with_roster(),
             (false, _) => core,
             (true, false) => core.as_kernel(Features::V9_2_19),

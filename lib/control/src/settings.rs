@@ -74,10 +74,13 @@ pub struct ResourceSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RosterSettings {
-    /// See [`Settings::has_roster`].
+    /// Whether it uses the roster.
     pub roster: bool,
-    /// See [`Settings::has_read_leases`].
+    /// Whether all reads use leases.
     pub read_leases: bool,
+    /// Whether they do so while the volumes are mounted.
+    #[serde(default)]
+    pub mount_leases: bool,
 }
 
 /// Why the settings could not be read.
@@ -141,10 +144,15 @@ impl Settings {
         self.resource.get(resource).and_then(|r| r.roster).or(self.roster).unwrap_or(true)
     }
 
-    /// Whether read leases are enabled for a resource. They are by default.
+    /// What the engine of a resource uses. By default, a machine whose clock `may_pause` uses leases only for file systems.
     #[must_use]
-    pub fn has_read_leases(&self, resource: &str) -> bool {
-        self.resource.get(resource).and_then(|r| r.read_leases).or(self.read_leases).unwrap_or(true)
+    pub fn of_engine(&self, resource: &str, may_pause: bool) -> RosterSettings {
+        let leases = self.resource.get(resource).and_then(|r| r.read_leases).or(self.read_leases);
+        RosterSettings {
+            roster: self.has_roster(resource),
+            read_leases: leases.unwrap_or(!may_pause),
+            mount_leases: leases.unwrap_or(true),
+        }
     }
 }
 
@@ -161,6 +169,19 @@ mod tests {
         assert!(s.has_roster("r0"));
         let s: Settings = toml::from_str("roster = false\n[resource.r1]\nroster = true\n").unwrap();
         assert_eq!([s.has_roster("r0"), s.has_roster("r1")], [false, true]);
+    }
+
+    #[test]
+    fn a_machine_that_may_pause_uses_leases_only_for_mounts_unless_told_otherwise() {
+        for (text, may_pause, expected) in [
+            ("", false, (true, true)),
+            ("", true, (false, true)),
+            ("read-leases = true", true, (true, true)),
+            ("read-leases = false", false, (false, false)),
+        ] {
+            let settings = toml::from_str::<Settings>(text).unwrap().of_engine("r0", may_pause);
+            assert_eq!((settings.read_leases, settings.mount_leases), expected, "{text} {may_pause}");
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! The wall clock, as time since 1970. It can jump, so timeouts use [`Deadline`](crate::Deadline) instead.
+//! The clocks. The time since 1970 can jump, so timeouts use [`Deadline`](crate::Deadline) instead.
 
+use nix::time::ClockId;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The time since 1970; zero if the clock is set to an earlier date.
@@ -24,4 +25,11 @@ pub fn unix_millis() -> u64 {
 #[must_use]
 pub fn unix_micros() -> u64 {
     u64::try_from(unix_time().as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The time since the boot. Unlike [`Instant`](std::time::Instant), it continues while the machine is suspended, as a lease requires.
+#[must_use]
+pub fn uptime() -> Duration {
+    // Through the C library: rustix would first have to find the vDSO, with system calls of its own.
+    ClockId::CLOCK_BOOTTIME.now().map_or_default(Duration::from)
 }

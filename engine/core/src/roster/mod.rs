@@ -90,10 +90,9 @@ impl Core {
         Self { offers_roster: true, ..self }
     }
 
-    /// A core that asks the voters before every read, so that reads do not depend on its clock.
-    #[must_use]
-    pub fn without_leases(self) -> Self {
-        Self { uses_leases: false, ..self }
+    /// Without leases, the core asks the voters before every read, so that reads do not depend on its clock. A new core uses them.
+    pub fn use_leases(&mut self, uses_leases: bool) {
+        self.uses_leases = uses_leases;
     }
 
     /// The newest roster that this node knows of, if one is in force.

@@ -115,9 +115,7 @@ impl Core {
         let (mut loyal, mut renew) = (self.promised_voters(v).and(self.me.mask()), false);
         for (n, seat, sent) in self.answers_of_voters(v) {
             let age = now.since(sent.at);
-            if sent.order.serial >= arrival
-                || sent.order.flags.contains(OrderFlags::LEASE) && age < LEASE_USED
-            {
+            if sent.order.serial >= arrival || self.is_lease(&sent) && age < LEASE_USED {
                 loyal = loyal.with(n);
                 renew |= age > LEASE_FRESH && seat.owes_since.is_none();
             }
@@ -127,6 +125,11 @@ impl Core {
             self.request_confirmation(v, next_id);
         }
         may_read
+    }
+
+    /// Whether the answer to an order may stand for later reads.
+    fn is_lease(&self, sent: &Sent) -> bool {
+        self.uses_leases && sent.order.flags.contains(OrderFlags::LEASE)
     }
 
     /// The nodes that have promised this leader's term, and have not been lost since.
@@ -152,8 +155,7 @@ impl Core {
     pub(crate) fn leases_fresh_until(&self, v: VolumeNr, longest: Time) -> Option<Time> {
         let owner = self.owner(v)?;
         let leases = || {
-            let leased =
-                self.answers_of_voters(v).filter(|(_, _, s)| s.order.flags.contains(OrderFlags::LEASE));
+            let leased = self.answers_of_voters(v).filter(|(_, _, s)| self.is_lease(s));
             leased.map(|(n, _, sent)| (n, longest.min(sent.at + LEASE_FRESH)))
         };
         let own = self.promised_voters(v).and(self.me.mask());

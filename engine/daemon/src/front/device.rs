@@ -140,6 +140,13 @@ impl Node {
         !self.looking && self.users.iter().flatten().any(|user| user.is_mounting() || user.writes())
     }
 
+    /// Whether a write may come from a client of LIO or nvmet. That outlives this node and repeats no acknowledged write, so
+    /// the write must not stay in a volatile cache. Nothing announces a target, so its first requests come from no known user.
+    pub(crate) fn may_be_exported(&self) -> bool {
+        let users = self.users.as_deref().unwrap_or_default();
+        users.is_empty() || users.iter().any(|user| matches!(user, User::Target { .. }))
+    }
+
     pub(crate) fn is_looking(&self) -> bool {
         self.looking
     }
@@ -236,6 +243,7 @@ impl Engine {
         if self.front.nodes.remove(&vnr).is_some_and(|node| node.reads) {
             self.openers_changed(vnr);
         }
+        self.review_leases();
         // After a rename it is not the one the node was made with.
         let link = self.link_by_res(vnr);
         let _ = std::fs::remove_file(&link);

@@ -6,6 +6,7 @@
 //! - [`device`]: device nodes;
 //! - [`extents`]: block status;
 //! - [`guests`]: virtual machines, by vhost-user-blk;
+//! - [`leases`]: whether reads rely on the clock;
 //! - [`limits`]: how many requests at a time, and how large;
 //! - [`offer`]: block size and discards, as the disks have them;
 //! - [`opening`]: promotion and demotion by who opens a device;
@@ -18,6 +19,7 @@ mod catch_up;
 pub mod device;
 pub mod extents;
 mod guests;
+mod leases;
 mod limits;
 pub mod nbd;
 pub mod offer;

@@ -198,8 +198,12 @@ impl Engine {
         true
     }
 
-    fn serve_device(&mut self, vnr: VolumeNr, request: BlockRequest) {
+    fn serve_device(&mut self, vnr: VolumeNr, mut request: BlockRequest) {
         self.stirs(vnr, &request);
+        if let Op::Write { fua, .. } | Op::Discard { fua, .. } | Op::WriteZeroes { fua, .. } = &mut request.op
+        {
+            *fua |= self.front.nodes.get(&vnr).is_some_and(Node::may_be_exported);
+        }
         self.front_request(Origin::Device(vnr), vnr, request);
     }
 
@@ -229,6 +233,7 @@ impl Engine {
         if node.reads && !unused && self.may_be_probed(vnr) != was_probed {
             self.openers_changed(vnr);
         }
+        self.review_leases();
         self.status_changed = true;
         if unused {
             self.reader(vnr, false);

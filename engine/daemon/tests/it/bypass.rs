@@ -1,5 +1,6 @@
 //! Reads that bypass the core obey what happens to the volume.
 
+use crate::support::loop_device::run;
 use crate::support::{Cluster, Leftovers, Node, Setup, until};
 use palisade_control::Command;
 use palisade_export::BufferPool;
@@ -14,6 +15,21 @@ fn sleeps(node: &Node) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
     let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
     count.unwrap().trim().parse().unwrap()
+}
+
+/// Reads the first block of a file, past the page cache.
+fn direct_reader(path: &Path) -> impl FnMut() -> Vec<u8> + use<> {
+    let file = File::options().read(true).custom_flags(libc::O_DIRECT).open(path).unwrap();
+    let mut block = BufferPool::new(0).alloc(BLOCK);
+    move || file.read_exact_at(&mut block, 0).map(|()| block.to_vec()).unwrap()
+}
+
+fn await_bypass(node: &Node, read: &mut impl FnMut() -> Vec<u8>) {
+    until("100 reads that hardly wake the loop", || {
+        let before = sleeps(node);
+        (0..100).for_each(|_| drop(read()));
+        (sleeps(node) - before < 20).then_some(())
+    });
 }
 
 fn kib_read(node: &mut Node) -> u64 {
@@ -56,13 +72,27 @@ fn the_thread_of_a_device_reads_without_the_loop_until_the_disk_is_detached() {
     // ublk has no thread.
     cluster.nodes[0].environment.push(("PALISADE_DEVICE", "fuse"));
     cluster.start_prepared();
-    let device = File::options().read(true).custom_flags(libc::O_DIRECT).open(path).unwrap();
-    let mut block = BufferPool::new(0).alloc(BLOCK);
-    let mut read = || device.read_exact_at(&mut block, 0).map(|()| block.to_vec()).unwrap();
-    until("100 reads that hardly wake the loop", || {
-        let before = sleeps(&cluster.nodes[0]);
-        (0..100).for_each(|_| drop(read()));
-        (sleeps(&cluster.nodes[0]) - before < 20).then_some(())
-    });
+    let mut read = direct_reader(&path);
+    await_bypass(&cluster.nodes[0], &mut read);
     check_revocation(&mut cluster, read);
+}
+
+#[test]
+fn a_mounted_volume_reads_under_leases_on_any_machine() {
+    let (name, minor) = (format!("mounted-{}", std::process::id()), 300_000 + std::process::id() % 100_000);
+    let (path, link) = (format!("/dev/drbd{minor}"), Path::new("/dev/drbd/by-res").join(&name));
+    let setup = Setup { name, minor, device: true, nodes: 3, quorum: "majority", ..Setup::default() };
+    let mut cluster = Cluster::prepare(&setup);
+    let mount = cluster.nodes[0].dir.join("mount");
+    let _leftovers = Leftovers { minor, mount: mount.clone(), paths: vec![link.join("0"), link] };
+    cluster.nodes[1..].iter_mut().for_each(Node::no_device);
+    cluster.nodes[0].environment.push(("PALISADE_DEVICE", "fuse"));
+    cluster.start_prepared();
+    cluster.nodes.iter_mut().for_each(Node::await_guarantee);
+    std::fs::create_dir(&mount).unwrap();
+    run("mkfs.ext4", &["-q", &path]);
+    run("mount", &[&path, mount.to_str().unwrap()]);
+    std::fs::write(mount.join("file"), [1; BLOCK]).unwrap();
+    await_bypass(&cluster.nodes[0], &mut direct_reader(&mount.join("file")));
+    run("umount", &[mount.to_str().unwrap()]);
 }

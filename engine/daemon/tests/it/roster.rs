@@ -2,6 +2,7 @@
 
 use crate::support::{Cluster, Node, Setup, until};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use palisade_control::{Command, Guarantee, Reply};
 use palisade_metadata::{Kind, image};
@@ -238,6 +239,28 @@ fn a_pause_does_not_shorten_the_only_holders_wait_for_its_peers() {
     kill(engine, Signal::SIGCONT).unwrap();
     cluster.nodes[0].ok(Command::Primary { force: false });
     assert!(began.elapsed() > PAUSE + Duration::from_millis(2500));
+}
+
+#[test]
+fn a_primary_in_a_virtual_machine_reads_nothing_that_the_voters_have_not_confirmed() {
+    let mut cluster = Cluster::prepare(&Setup { net: vec![("ping-int", "1")], ..setup() });
+    if !std::fs::read_to_string("/proc/cpuinfo").unwrap().contains(" hypervisor") {
+        std::fs::write(cluster.nodes[0].dir.join("palisade.toml"), "read-leases = false").unwrap();
+    }
+    cluster.start_prepared();
+    cluster.nodes.iter_mut().for_each(Node::await_guarantee);
+    let mut device = cluster.nodes[0].nbd();
+    // These would leave a fresh lease.
+    (0..3).for_each(|_| drop(device.read(0, BLOCK as u32).unwrap()));
+    for voter in &cluster.nodes[1..] {
+        let pid = Pid::from_raw(voter.pid().try_into().unwrap());
+        kill(pid, Signal::SIGSTOP).unwrap();
+        waitpid(pid, Some(WaitPidFlag::WUNTRACED)).unwrap();
+    }
+    let reader = std::thread::spawn(move || device.read(0, BLOCK as u32));
+    until("the loss of quorum", || (!cluster.nodes[0].status().devices[0].quorum).then_some(()));
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    assert!(reader.join().unwrap().is_err());
 }
 
 #[test]

@@ -7,9 +7,10 @@ mod reader;
 
 pub(crate) use reader::Reader;
 
+use palisade_os::clock::uptime;
 use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The right to read a disk.
 #[derive(Debug, Clone)]
@@ -22,8 +23,8 @@ pub struct Grant {
     pub block: u64,
     /// Bytes of the largest read.
     pub len_max: u64,
-    /// Reads may start before this time.
-    pub until: Instant,
+    /// Reads may start before this [`uptime`].
+    pub until: Duration,
 }
 
 /// The permission for one read.
@@ -75,7 +76,7 @@ impl Bypass {
             && offset.checked_add(bytes).is_some_and(|end| end <= grant.size)
             && offset.is_multiple_of(grant.block)
             && bytes.is_multiple_of(grant.block)
-            && Instant::now() < grant.until;
+            && uptime() < grant.until;
         is_covered.then(|| Ticket { disk: Arc::clone(&grant.disk), revocations: state.revocations, len })
     }
 
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     pub(super) fn grant(disk: File) -> Grant {
-        let until = Instant::now() + Duration::from_secs(3600);
+        let until = uptime() + Duration::from_secs(3600);
         Grant { disk: Arc::new(disk), size: 1 << 20, block: 4096, len_max: 65536, until }
     }
 
@@ -115,7 +116,7 @@ mod tests {
             assert!(bypass.start(offset, len).is_none(), "{offset} {len}");
         }
         let ticket = bypass.start(0, 4096).unwrap();
-        bypass.grant(Grant { until: Instant::now(), ..grant });
+        bypass.grant(Grant { until: uptime(), ..grant });
         assert!(bypass.start(0, 4096).is_none());
         assert!(bypass.finish(&ticket), "it started in time");
         assert_eq!((bypass.take_bytes_read(), bypass.take_bytes_read()), (4096, 0));
