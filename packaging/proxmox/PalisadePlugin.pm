@@ -152,11 +152,21 @@ sub _request {
     );
     my $response = $client->request($method, "http://localhost$path", $body ? { content => JSON::PP::encode_json($body) } : {});
     my $answer = eval { JSON::PP::decode_json(_untainted($response->{content} // '')) };
-    return $answer if ref $answer eq 'HASH';
+    return $answer if ref $answer eq 'HASH' || ref $answer eq 'ARRAY';
 
     # Status 599 stands for an exception, also for the one with which Proxmox VE stops a task.
     my $cause = $response->{status} == 599 ? $response->{content} =~ s/\s+\z//r : "HTTP status $response->{status}";
     die "the Palisade manager did not answer: $cause; see 'journalctl -u palisade-manager'\n";
+}
+
+# The ID keeps a request that is delayed from deleting a later volume of this name.
+sub _delete {
+    my ($name, %fields) = @_;
+    my $volumes = _request('GET', '/v1/volumes');
+    die "palisade delete-volume: $volumes->{message}\n" if ref $volumes ne 'ARRAY';
+    my %is_own = map { $_ => 1 } (POSIX::uname())[1], @{ $fields{on} // [] };
+    my ($volume) = grep { $_->{name} eq $name && grep { $is_own{$_} } @{ $_->{nodes} } } @$volumes;
+    return _job('delete-volume', $name, %fields, $volume ? (id => $volume->{id}) : ());
 }
 
 # Runs a job to its end.
@@ -425,7 +435,7 @@ sub free_image {
     }
 
     # The nodes are for what an interrupted command has left, and this node does not know. A disk may have moved to others.
-    _job('delete-volume', $name, $row ? () : (on => [_nodes($scfg, 'palisade-replicas', 'palisade-tiebreaker')]));
+    _delete($name, $row ? () : (on => [_nodes($scfg, 'palisade-replicas', 'palisade-tiebreaker')]));
     return;
 }
 
@@ -654,7 +664,7 @@ sub _close_snapshot {
 
 sub _delete_copy {
     my ($copy) = @_;
-    _job('delete-volume', $copy);
+    _delete($copy);
     for my $found (grep { (readlink($_) // '') eq _device($copy) } glob "$SNAPSHOT_LINKS/*/*") {
         my $link = _untainted($found);
         unlink $link;

@@ -60,8 +60,8 @@ actions! {
     SetPolicy: "volume policy" (name: Name) { replicas: Option<Count>, rebuild_after: Option<Text>, pool: Option<Text>, off: bool }
     /// `palisade volume rename`
     RenameVolume: "volume rename" (name: Name, new: Name) {}
-    /// `palisade volume delete`
-    DeleteVolume: "volume delete --yes" (name: Name) { on: Vec<Name>, id: Option<Name>, removed_on: Option<Name> }
+    /// `palisade volume delete`. It needs the `id` of a volume that has one.
+    DeleteVolume: "volume delete --yes" (name: Name) { on: Vec<Name>, id: Option<Name>, removed_on: Option<Name>, force: bool }
     /// `palisade volume attach`
     AttachVolume: "volume attach" (name: Name, node: Name) { network: Option<Text> }
     /// `palisade volume detach`
@@ -161,7 +161,8 @@ impl Action {
             Self::CreateSnapshot { .. }
             | Self::DeleteSnapshot { .. }
             | Self::RenameVolume { .. }
-            | Self::DeleteVolume { removed_on: Some(_), .. }
+            | Self::DeleteVolume { .. }
+            | Self::DeleteService { delete_volume: Some(_), .. }
             | Self::SetNode { .. } => (Scope::Volumes, Resume::Never),
             Self::StartService { .. }
             | Self::RestartService { .. }

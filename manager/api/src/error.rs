@@ -68,9 +68,12 @@ impl Code {
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
-        let is_token =
-            matches!(refusal, Refusal::UnknownToken | Refusal::ExpiredToken | Refusal::SuspendedToken);
-        (if is_token { Code::Unauthorized } else { Code::Conflict }).with(refusal.to_string())
+        let code = match refusal {
+            Refusal::UnknownToken | Refusal::ExpiredToken | Refusal::SuspendedToken => Code::Unauthorized,
+            Refusal::IdRequired(_) => Code::Unprocessable,
+            _ => Code::Conflict,
+        };
+        code.with(refusal.to_string())
     }
 }
 

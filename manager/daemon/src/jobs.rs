@@ -48,7 +48,6 @@ pub async fn reconcile(manager: &Manager) -> bool {
     let mut runner = manager.runner.lock().await;
     let unfinished = job::unfinished(&manager.record.borrow());
     runner.observe(manager, &unfinished);
-    manager.forget_restore();
     if runner.led.is_some() && !unfinished.is_empty() {
         // The next pass retries.
         let started =
@@ -84,7 +83,6 @@ impl Runner {
             self.output_time = now;
         }
         self.observed.node.clone_from(&manager.name);
-        self.observed.time = palisade_os::clock::unix_seconds();
         self.observed.inherited.clone_from(&manager.state().inherited);
         self.observed.update(now, unfinished, |ticket| {
             let recorded = unfinished.iter().find(|job| !has_output && job.status.id == ticket.job);

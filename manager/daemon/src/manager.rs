@@ -1,6 +1,6 @@
 //! The state that all tasks share. It opens, closes and replaces the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 
 use palisade_api::{Code, Error};
 use palisade_os::{child, file};
-use palisade_plan::jobs::Inherited;
 use palisade_record::Record;
 use palisade_record::epoch::{Seat, Standing};
-use palisade_record::job::{self, Job};
+use palisade_record::job;
 use palisade_record::node::Node;
 use palisade_record::operation::{Operation, Outcome};
 use palisade_record::record::Seen;
@@ -66,7 +65,8 @@ pub struct State {
     pub lacks_majority: bool,
     /// A member has said that this node was removed.
     pub is_removed: bool,
-    pub inherited: Inherited,
+    /// See [`palisade_plan::jobs::Observed::inherited`].
+    pub inherited: BTreeSet<String>,
     /// See [`Standing::doubts_tokens`].
     pub doubts_tokens: bool,
 }
@@ -192,7 +192,7 @@ impl Manager {
         palisade_api::new_job(&self.name, user)
     }
 
-    fn store_path(&self) -> PathBuf {
+    pub fn store_path(&self) -> PathBuf {
         self.directory.join("record.redb")
     }
 
@@ -246,23 +246,10 @@ impl Manager {
         let jobs = job::unfinished(&self.record.borrow()).into_iter().map(|job| job.status.id).collect();
         {
             let mut state = self.state();
-            let is_restored = is_restored || state.inherited.is_restored;
-            (state.store, state.inherited) = (Some(Arc::new(store)), Inherited { jobs, is_restored });
+            (state.store, state.inherited) = (Some(Arc::new(store)), jobs);
         }
-        self.forget_restore();
         self.report("nodes", self.nodes().save());
         Ok(())
-    }
-
-    /// Forgets that the store was restored, once the record marks all jobs and tokens that came with it.
-    pub fn forget_restore(&self) {
-        let Inherited { jobs, is_restored: true } = self.state().inherited.clone() else { return };
-        let is_unmarked = |job: &Job| !job.is_restored && jobs.contains(&job.status.id);
-        let unfinished = job::unfinished(&self.record.borrow());
-        let is_settled = !self.state().doubts_tokens;
-        if is_settled && !unfinished.iter().any(is_unmarked) && restored::forget(&self.store_path()).is_ok() {
-            self.state().inherited.is_restored = false;
-        }
     }
 
     /// Stops Raft, and returns the final record. The caller holds `moving`.

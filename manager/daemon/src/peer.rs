@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_api::{Code, Error};
-use palisade_record::Record;
 use palisade_record::epoch::Seat;
 use palisade_record::node::{self, Node};
 use palisade_record::operation::{self, Operation};
 use palisade_record::record::Seen;
 use palisade_record::token::{self, Credential};
+use palisade_record::{Record, change};
 use palisade_store::Image;
 use serde_json::{Value, to_value};
 use tokio::net::TcpStream;
@@ -102,6 +102,11 @@ impl Peer {
         }
         let record = self.manager.record.borrow();
         let node = record.get::<Node>(&self.fingerprint).filter(|node| node.is_removed)?;
+        // It cannot open a session to fetch its changes, so they have to be brought to it.
+        let (manager, name) = (Arc::clone(&self.manager), node.name.clone());
+        tokio::spawn(async move {
+            agree::commit_if_changed(&manager, |draft| change::recall(draft, &name)).await
+        });
         Some(Greeting::Removed {
             version: record.version::<Node>(&self.fingerprint)?,
             is_awaited: node::is_awaited(&record, &node),

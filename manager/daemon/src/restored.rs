@@ -1,5 +1,4 @@
-//! Notices a store that was restored from a backup. Its unfinished jobs may have ended since, and its tokens may have been
-//! deleted.
+//! Notices a store that was restored from a backup. Its tokens may have been deleted since.
 //!
 //! A write sets a file's modification time and its change time together. A backup program restores the first, and cannot
 //! restore the second.
@@ -21,13 +20,13 @@ use crate::manager::Manager;
 
 /// Returns whether the store was restored. Call it before the store is opened, which changes both times.
 ///
-/// The answer stays until [`forget`], also across restarts.
+/// The answer stays until the tokens are settled, also across restarts.
 pub fn detect(store: &Path) -> bool {
     let is_touched = store
         .metadata()
         .is_ok_and(|found| (found.ctime(), found.ctime_nsec()) > (found.mtime(), found.mtime_nsec()));
     if is_touched {
-        warn!("{} may be from a backup; its unfinished jobs will not be resumed", store.display());
+        warn!("{} may be from a backup; checking its tokens", store.display());
         // If this fails, the store cannot be written either, and keeps its times.
         let _ = file::replace(&mark(store), "", file::PRIVATE);
     }
@@ -59,7 +58,8 @@ pub async fn settle_tokens(manager: &Manager) -> Result<bool, Error> {
         }
     }
     manager.state().doubts_tokens = false;
-    manager.forget_restore();
+    // If this fails, the tokens are checked again after the next start.
+    let _ = forget(&manager.store_path());
     Ok(true)
 }
 
@@ -70,8 +70,8 @@ pub async fn check_tokens(manager: &Manager) -> Result<(), Error> {
     settle_tokens(manager).await?.then_some(()).ok_or_else(behind)
 }
 
-/// Call it once the record knows which jobs and tokens are from the backup.
-pub fn forget(store: &Path) -> io::Result<()> {
+/// Call it once the record knows which tokens are from the backup.
+fn forget(store: &Path) -> io::Result<()> {
     file::remove(&mark(store)).map_err(io::Error::other)
 }
 

@@ -80,11 +80,12 @@ pub async fn record_findings(manager: Arc<Manager>) {
 }
 
 fn has_changes(manager: &Manager) -> bool {
-    let record = manager.record.borrow();
+    let (record, is_own) = (manager.record.borrow(), |node: &str| hostnames_equal(node, &manager.name));
     record
         .list::<Change>()
+        .filter(|change| change.nodes.iter().any(|node| is_own(node) || !change.forgotten.contains(node)))
         .flat_map(|change| change.participants)
-        .any(|node| hostnames_equal(&node, &manager.name))
+        .any(|node| is_own(&node))
 }
 
 fn file_id(path: &Path) -> Option<(u64, u64)> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use palisade_control::{ConnectionState, DeviceStatus, DiskState, LagStatus, ResourceStatus};
 use palisade_os::clock::unix_seconds;
 use palisade_os::human;
+use palisade_plan::health::{has_quorum, is_up_to_date};
 
 /// Whether a promotion would find a crash-consistent image.
 pub fn has_image(resource: &ResourceStatus, device: &DeviceStatus) -> bool {
@@ -29,10 +30,7 @@ pub fn while_apart(told: LagStatus, own: Option<&LagStatus>) -> LagStatus {
 /// Whether two sites each claim the volume. `stray` was restored or promoted by force, and `holder`, which counts it as
 /// asynchronous, is not connected to it.
 pub fn are_rivals(holder: &ResourceStatus, stray: &ResourceStatus) -> bool {
-    let claims = |state: &ResourceStatus| {
-        let serves = |device: &DeviceStatus| device.quorum && device.disk_state == DiskState::UpToDate;
-        state.is_guaranteed() && !state.is_asynchronous() && state.devices.iter().all(serves)
-    };
+    let claims = |state: &ResourceStatus| state.is_guaranteed() && has_quorum(state) && is_up_to_date(state);
     let mut connected =
         holder.connections.iter().filter(|peer| peer.connection_state == ConnectionState::Connected);
     claims(holder)

@@ -6,11 +6,13 @@ use anyhow::{Result, bail};
 use palisade_os::clock::unix_millis;
 use palisade_record::change::{Change, Progress};
 use palisade_volume::config::edit::Edit;
+use palisade_volume::config::is_local;
 use serde::{Deserialize, Serialize};
 
 use crate::degraded::Join;
 use crate::rename::Rename;
 use crate::stale_disk::StaleDisk;
+use crate::wipe::Remainder;
 use crate::{backup, restore};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -79,6 +81,9 @@ pub struct Update {
     pub members: BTreeSet<String>,
     /// A node that is removed keeps its disk.
     pub keeps_disk: bool,
+    /// Otherwise it deletes the disk if that has one of these. Release 0.3.0 stores none.
+    #[serde(default)]
+    pub generations: Option<BTreeSet<u64>>,
     /// The volume uses TLS afterwards.
     pub needs_certificates: bool,
 }
@@ -172,6 +177,12 @@ pub struct Pending {
     /// The line `# Identity:` of its volume. A node that has another volume of that name skips the change.
     #[serde(default)]
     pub identity: Option<String>,
+    /// Only while it is sent to a node that is to delete a replica's disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remainder: Option<Remainder>,
+    /// See [`Change::forgotten`].
+    #[serde(skip)]
+    pub forgotten: BTreeSet<String>,
     /// The nodes that deliver it.
     #[serde(skip)]
     pub participants: BTreeSet<String>,
@@ -199,6 +210,8 @@ impl Pending {
             reverts: None,
             follows: BTreeSet::new(),
             identity: None,
+            remainder: None,
+            forgotten: BTreeSet::new(),
             participants: BTreeSet::new(),
             recorded_on: BTreeSet::new(),
             is_out_of_step: false,
@@ -206,7 +219,7 @@ impl Pending {
         }
     }
 
-    pub fn of(Change { id, volume, nodes, participants, errors, body }: Change) -> Self {
+    pub fn of(Change { id, volume, nodes, participants, forgotten, errors, body }: Change) -> Self {
         let unknown = |_| Self {
             stamp: body["stamp"].as_u64().unwrap_or(0),
             ..Self::new(
@@ -216,11 +229,26 @@ impl Pending {
                 BTreeSet::new(),
             )
         };
-        Self { nodes, participants, errors, ..Self::deserialize(&body).unwrap_or_else(unknown) }
+        Self { nodes, participants, forgotten, errors, ..Self::deserialize(&body).unwrap_or_else(unknown) }
     }
 
     pub fn progress(&self) -> Progress {
-        Progress { id: self.id.clone(), nodes: self.nodes.clone(), errors: self.errors.clone() }
+        Progress {
+            id: self.id.clone(),
+            nodes: self.nodes.clone(),
+            errors: self.errors.clone(),
+            forgotten: self.forgotten.clone(),
+        }
+    }
+
+    /// Whether this node has stopped trying to reach another one with it.
+    pub fn has_forgotten(&self, node: &str) -> bool {
+        self.forgotten.contains(node) && !is_local(node)
+    }
+
+    /// The nodes that lack it, and are expected to return.
+    pub fn awaited(&self) -> BTreeSet<String> {
+        self.nodes.iter().filter(|node| !self.has_forgotten(node)).cloned().collect()
     }
 
     pub fn describe(&self) -> String {

@@ -123,7 +123,7 @@ fn configured(name: &str, text: &str, cib: Option<&Cib>) -> Result<(Layout, Foun
         options,
         ..Volume::default()
     };
-    let mut found = Found { volume, all_options, ..Found::default() };
+    let mut found = Found { volume, all_options, identity: leftover::identity(name), ..Found::default() };
     // A second site may have a cluster of its own.
     let is_remote = hosts(true, true).any(|host| is_local(&host));
     if let Some(cib) = cib.filter(|cib| !is_remote && !cib.promotables_of_drbd(name).is_empty()) {
@@ -239,6 +239,7 @@ fn absorb(found: &mut Found, other: &Found) -> bool {
     own.size = own.size.max(theirs.size);
     own.snapshots = own.snapshots.or(theirs.snapshots);
     own.backup = own.backup.take().or_else(|| theirs.backup.clone());
+    found.identity = found.identity.take().or_else(|| other.identity.clone());
     found.service = found.service.take().or_else(|| other.service.clone());
     found.attachment = found.attachment.take().or_else(|| other.attachment.clone());
     found.users.extend(other.users.iter().cloned());

@@ -1,15 +1,16 @@
-//! Keeps a pending delete from removing data that the command did not know of.
+//! Tells whether a disk has data that a command did not know of.
 //!
 //! A replica that is written while another one is disconnected starts a new generation, so no clock is needed. Each change
 //! of a roster starts one too, even without a Primary. So the roster's last write counts as a second name of the generation.
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use palisade_metadata::{Superblock, UUID_JUST_CREATED};
+use palisade_roster::Ancestry;
 use palisade_volume::storage;
 
-use crate::{inventory, tasks, tool};
+use crate::{inventory, tasks, tool, wipe};
 
 const PRIMARY_BIT: u64 = 1;
 
@@ -25,41 +26,47 @@ fn uuids(volume: &str) -> Result<Vec<u64>> {
     Ok(uuids.filter_map(|uuid| u64::from_str_radix(uuid, 16).ok()).map(|uuid| uuid & !PRIMARY_BIT).collect())
 }
 
+pub fn current(superblock: &Superblock) -> u64 {
+    superblock.current_uuid & !PRIMARY_BIT
+}
+
+pub fn ancestry(superblock: &Superblock) -> Option<Ancestry> {
+    superblock.vote.filter(|ledger| ledger.voter().roster().is_some())?.ancestry
+}
+
 fn last_write(superblock: &Superblock) -> Option<u64> {
-    let ledger = superblock.vote.filter(|ledger| ledger.voter().roster().is_some())?;
-    Some(ledger.ancestry?.last_write())
+    Some(ancestry(superblock)?.last_write())
 }
 
 /// Whether a disk has one of the `known` generations, under either name.
 pub fn is_known(superblock: &Superblock, known: &BTreeSet<u64>) -> bool {
-    let current = superblock.current_uuid & !PRIMARY_BIT;
+    let current = current(superblock);
     // Empty slots and the start of a history are the same in every volume.
     ![0, UUID_JUST_CREATED].contains(&current) && known.contains(&current)
         || last_write(superblock).is_some_and(|write| known.contains(&write))
 }
 
-/// Fails if this node has a copy whose generation is not among the `known` ones.
-pub fn check_known(volume: &str, known: &BTreeSet<u64>) -> Result<()> {
-    let Some(disk) = tasks::own_disk_path(volume)? else { return Ok(()) };
+/// Whether this node's copy, if it has one, is of one of the `known` generations.
+pub fn is_among(volume: &str, known: &BTreeSet<u64>) -> Result<bool> {
+    let Some(disk) = wipe::disk_path(volume) else { return Ok(true) };
+    let superblock = storage::superblock(&disk);
     let own = match uuids(volume) {
+        Ok(own) => own.first().copied(),
         // The removal leaves a foreign file alone.
-        Err(_) if disk.is_file() && !inventory::has_metadata(&disk) || !disk.exists() => return Ok(()),
-        own => own.with_context(|| format!("cannot check whether '{volume}' was written since"))?,
+        Err(_) if disk.is_file() && !inventory::has_metadata(&disk) || !disk.exists() => return Ok(true),
+        // An interrupted removal has deleted the resource file.
+        Err(_) if superblock.is_some() => superblock.as_ref().map(current),
+        Err(why) => return Err(why.context(format!("cannot check whether '{volume}' was written since"))),
     };
-    ensure!(
-        own.first().is_some_and(|current| *current == UUID_JUST_CREATED || known.contains(current))
-            || storage::superblock(&disk).is_some_and(|superblock| is_known(&superblock, known)),
-        "'{volume}' may have been written here after the command; run 'palisade volume delete {volume}' on {0} to delete it anyway, or 'palisade node forget {0} --volume {volume}' to keep it",
-        palisade_os::hostname()
-    );
-    Ok(())
+    Ok(own.is_some_and(|current| current == UUID_JUST_CREATED || known.contains(&current))
+        || superblock.is_some_and(|superblock| is_known(&superblock, known)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use palisade_metadata::{Geometry, Kind, Layout, Version};
-    use palisade_roster::{Ancestry, Ledger, NodeMask, Roster, Term, Voter};
+    use palisade_roster::{Ledger, NodeMask, Roster, Term, Voter};
 
     /// A disk of that lineage after some terms, each with or without a write.
     fn disk(lineage: u64, terms: &[bool]) -> Superblock {

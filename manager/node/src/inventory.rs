@@ -16,7 +16,7 @@ use palisade_api::types::Pool;
 use palisade_conf::{Config, FileSource, MetaDisk, Resource, Source};
 use palisade_os::clock::unix_millis;
 use palisade_os::error::report;
-use palisade_os::file;
+use palisade_os::{file, mounts};
 use palisade_pacemaker::cib::Cib;
 use palisade_volume::config::layout::{self, Layout};
 use palisade_volume::config::network::Network;
@@ -102,6 +102,9 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         is_in_cluster: cib.as_ref().is_some_and(|cib| !cib.promotables_of_drbd(name).is_empty()),
         networks: networks(),
         common: common(config.as_ref()),
+        has_pool_failed: own_disk
+            .as_ref()
+            .is_some_and(|path| !path.starts_with("/dev") && mounts::has_shut_down(path)),
         is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
         dead_mount,
         is_mounted: mount.is_some(),

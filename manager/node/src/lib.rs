@@ -7,6 +7,7 @@
 //! | [`inventory`], [`overview`], [`describe`] | what the node has |
 //! | [`intent`], [`interrupted`] | what survives a power cut during a command |
 //! | [`action`], [`pending`], [`listing`] | changes from the cluster record |
+//! | [`wipe`], [`reports`] | the checks before a disk is destroyed |
 //! | [`lock`] | keeps commands out of each other's way |
 //! | [`tool`], [`manager`], [`pacemaker`] | call the programs of the node |
 //! | [`example`], [`cib`] | the Pacemaker configurations from which services are built, and the stored one |
@@ -41,6 +42,7 @@ pub mod pending;
 pub mod reader;
 pub mod remove;
 pub mod rename;
+pub mod reports;
 pub mod restore;
 pub mod schedule;
 pub mod seed;
@@ -54,3 +56,4 @@ pub mod tls;
 pub mod tool;
 pub mod transport;
 pub mod upgrade;
+pub mod wipe;

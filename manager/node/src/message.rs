@@ -16,6 +16,7 @@ use palisade_volume::storage::snapshots::Tag;
 use serde::{Deserialize, Serialize};
 
 use crate::restore::transfer;
+use crate::wipe::Seen;
 use crate::{pacemaker, pending, reader, seed};
 
 /// Turns an error into the text that is sent to the other node.
@@ -126,6 +127,9 @@ pub enum Task {
         name: String,
         /// Also if it may hold data. Without that, only what was begun and holds none goes.
         data: bool,
+        /// The node refuses if its copy has changed since.
+        #[serde(default)]
+        seen: Option<Seen>,
     },
     /// Fails if the pool of the volume's disk is not mounted.
     CheckPool {
@@ -370,6 +374,11 @@ pub enum Task {
 }
 
 impl Task {
+    /// Removes what a command has begun on a node, unless it may hold data.
+    pub fn undo(name: &str) -> Self {
+        Self::Remove { name: name.to_owned(), data: false, seen: None }
+    }
+
     /// Whether its time grows with the volume, so that no timeout fits. The transport still notices a node that is gone.
     pub fn is_unbounded(&self) -> bool {
         matches!(
@@ -467,6 +476,9 @@ pub struct Facts {
     /// The volume's backing disk on this node does not exist.
     #[serde(default)]
     pub is_disk_missing: bool,
+    /// That disk is a file, and its file system has shut down.
+    #[serde(default)]
+    pub has_pool_failed: bool,
     /// Where the volume has a file system that has shut down after an error.
     #[serde(default)]
     pub dead_mount: Option<PathBuf>,

@@ -42,7 +42,7 @@ impl Overview {
         Self {
             peers: volumes.values().flatten().cloned().chain(Conf::member_names()).collect(),
             joining: joining.map(|record| (record.layout.name, record.replaces)).collect(),
-            awaited: pending::all().into_iter().flat_map(|change| change.nodes).collect(),
+            awaited: pending::all().into_iter().flat_map(|change| change.awaited()).collect(),
             volumes,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, DiskState, Role};
 use palisade_os::file;
@@ -19,6 +19,7 @@ use crate::action::{self, Action, Pending, Update};
 use crate::listing::{self, Listing};
 use crate::message::{Change, IntentRecord};
 use crate::state::is_in_use;
+use crate::wipe::{self, Contents, Remainder, Seen};
 use crate::{backup, generations, intent, leftover, manager, options, remove, rename, restore, tasks, tool};
 
 /// Those of release 0.2.0. `palisade-pending.service` runs while this directory has files.
@@ -42,6 +43,8 @@ pub enum Task {
     Reconnect { volume: String, peer: String },
     /// Answer: the generations that the local copy of this volume knows.
     Generations(String),
+    /// Answer: the [`Contents`] of the local copy of this volume.
+    Contents(String),
     /// Answer: the identity of the local copy of this volume, if there is one.
     Identity(String),
     /// Answer: the deleted volumes of this name that the node knows.
@@ -56,6 +59,7 @@ pub fn execute(task: Task) -> Result<Value> {
             return Ok(serde_json::to_value(listing())?);
         }
         Task::Generations(volume) => return Ok(generations::read(&volume)?.into()),
+        Task::Contents(volume) => return Ok(serde_json::to_value(wipe::contents(&volume))?),
         Task::Identity(volume) => return Ok(leftover::identity(&volume).into()),
         Task::Deletions(volume) => return Ok(serde_json::to_value(leftover::deletions(Some(&volume)))?),
         Task::Apply(change) => return Ok(apply_once(&change)?.into()),
@@ -139,14 +143,15 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         Action::Unknown { .. } => {
             bail!("a later release has made this change; upgrade Palisade on all nodes")
         }
-        Action::Update(update) => apply(update)?,
+        Action::Update(update) => apply(update, change.remainder.as_ref())?,
         Action::Delete { volume, before, .. } if is_only_begun(volume, before)? => {
+            ensure!(wipe::contents(volume) != Contents::Data, wipe::written_since(volume));
             forget_service_command(volume)?;
             remove::run(volume, false).map(|()| None)?
         }
         Action::Delete { volume, before, generations } => {
-            if let (Some(_), Some(known)) = (checked_file(volume, &[before])?, generations) {
-                generations::check_known(volume, known)?;
+            if checked_file(volume, &[before])?.is_some() || is_being_removed(volume)? {
+                Seen { identity: None, generations: generations.clone() }.check(volume)?;
             }
             let state = tool::state(volume)?;
             let mut peers = state.iter().flat_map(|state| &state.connections);
@@ -163,7 +168,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
             leave(volume, false)?
         }
         Action::Rename(change) => rename::apply(change).map(|()| None)?,
-        Action::DeleteDisk(stale) => stale.apply().map(|()| None)?,
+        Action::DeleteDisk(stale) => stale.apply(change).map(|()| None)?,
         Action::Join(_) => bail!("a node cannot add itself to a volume"),
         Action::Snapshots { volume, change } => crate::snapshot::apply(volume, change)?,
         Action::Restore { volume, change } => restore::record::apply(volume, change).map(|()| None)?,
@@ -210,7 +215,7 @@ fn checked_file(volume: &str, expected: &[&Vec<String>]) -> Result<Option<String
     Ok(Some(text))
 }
 
-fn apply(update: &Update) -> Result<Option<String>> {
+fn apply(update: &Update, remainder: Option<&Remainder>) -> Result<Option<String>> {
     let name = &update.volume;
     let text = checked_file(
         name,
@@ -218,7 +223,11 @@ fn apply(update: &Update) -> Result<Option<String>> {
     )?;
     if !update.members.iter().any(|member| is_local(member)) {
         let before = crate::snapshot::list(name).ok();
-        let remark = leave(name, update.keeps_disk)?;
+        let has_disk = wipe::disk_path(name).is_some();
+        let objection =
+            (has_disk && !update.keeps_disk).then(|| check_needless(update, remainder).err()).flatten();
+        let kept = leave(name, update.keeps_disk || objection.is_some())?;
+        let remark = kept.map(|kept| objection.map_or_default(|why| format!("{why:#}, so ")) + &kept);
         let snapshots = before.and_then(|(disk, snapshots)| kept_snapshots(name, &disk, &snapshots));
         return Ok(remark.into_iter().chain(snapshots).reduce(|one, other| format!("{one}; {other}")));
     }
@@ -272,6 +281,15 @@ fn apply(update: &Update) -> Result<Option<String>> {
     Ok(None)
 }
 
+/// Fails if the volume may still need the disk of this node, which leaves it.
+fn check_needless(update: &Update, remainder: Option<&Remainder>) -> Result<()> {
+    let name = &update.volume;
+    if let Some(known) = &update.generations {
+        ensure!(generations::is_among(name, known)?, "'{name}' may have been written here after the command");
+    }
+    wipe::check_spare(name, remainder.map(|remainder| &remainder.reports), |node| !is_local(node))
+}
+
 /// Names the snapshots that outlive the replica, because no command shows or deletes them afterwards.
 fn kept_snapshots(volume: &str, disk: &Disk, before: &[Snapshot]) -> Option<String> {
     let left = disk.snapshots().ok()?;
@@ -299,10 +317,13 @@ fn forget(volume: &str, host: &str, id: u32, is_up: bool) {
     }
 }
 
+fn is_being_removed(volume: &str) -> Result<bool> {
+    Ok(intent::read(volume)?.is_some_and(|record| record.change == Change::Delete))
+}
+
 fn leave(volume: &str, keeps_disk: bool) -> Result<Option<String>> {
     // Without its file, only the rest of an interrupted removal belongs to this volume.
-    let is_begun = intent::read(volume)?.is_some_and(|record| record.change == Change::Delete);
-    if tasks::file(volume).is_err() && !is_begun {
+    if tasks::file(volume).is_err() && !is_being_removed(volume)? {
         return Ok(None);
     }
     if tool::after_probes(|| tool::state(volume))?.as_ref().is_some_and(is_in_use) {

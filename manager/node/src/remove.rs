@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_api::holders;
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
-use palisade_control::{EngineRecord, socket_path};
+use palisade_control::{EngineRecord, socket_path, vhost};
 use palisade_export::{Orphan, users_of_dead};
 use palisade_metadata::newer::Newer;
 use palisade_metadata::note;
@@ -129,9 +129,23 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     let _ = Newer::write(record.layout.minor, None);
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     remove_runtime_files(name);
+    if record.is_committed {
+        set_guest_users_aside(name)?;
+    }
     holders::release(name)?;
     forget_records(name)?;
     intent::remove(name)
+}
+
+/// Keeps the users that may connect to a volume from the next one of its name. An administrator may have written the file,
+/// so it is not deleted.
+pub fn set_guest_users_aside(name: &str) -> Result<()> {
+    let path = vhost::user_file(name);
+    if file::exists(&path) {
+        let aside = path.with_added_extension("old");
+        file::remove(&aside).and_then(|()| file::rename(&path, &aside))?;
+    }
+    Ok(())
 }
 
 /// Platforms never reuse a name, so these would pile up until the next boot.

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
 use palisade_api::holders;
+use palisade_control::vhost;
 use palisade_metadata::{note, vote_file};
 use palisade_os::file;
 use palisade_volume::config::{self, edit, layout};
@@ -114,6 +115,11 @@ fn stop_and_rename(name: &str, new: &str, disk: Option<&Disk>) -> Result<()> {
     }
     tool::systemctl("disable", name)?;
     disk.iter().try_for_each(|disk| disk.rename(new))?;
+    let (users, new_users) = (vhost::user_file(name), vhost::user_file(new));
+    if file::exists(&users) && !file::exists(&new_users) {
+        file::rename(&users, &new_users)?;
+    }
+    crate::remove::set_guest_users_aside(name)?;
     // A later volume of the old name has a past of its own. The replicas readmit a diskless node that has no votes.
     let _ = file::remove(&note::history_of(name));
     let _ = vote_file::remove(&vote_file::path_of(name));

@@ -2,6 +2,7 @@
 
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, ResourceStatus, Role};
+pub use palisade_plan::health::is_up_to_date;
 
 /// The size of a volume; 0 if its engine does not know it yet.
 pub fn volume_bytes(state: &ResourceStatus) -> u64 {
@@ -15,11 +16,6 @@ pub fn is_in_use(state: &ResourceStatus) -> bool {
 
 pub fn is_open(state: &ResourceStatus) -> bool {
     state.devices.iter().any(|device| device.open == Some(true))
-}
-
-/// Whether a node's own disk is UpToDate.
-pub fn is_up_to_date(state: &ResourceStatus) -> bool {
-    state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
 }
 
 /// Whether a node is connected to a peer.

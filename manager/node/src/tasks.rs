@@ -62,7 +62,9 @@ pub fn execute(task: Task) -> Result<()> {
             Ok(())
         }
         Task::Down { name } => tool::drbdadm(&["down", &name]).map(drop),
-        Task::Remove { name, data } => remove::run(&name, data),
+        Task::Remove { name, data, seen } => {
+            seen.unwrap_or_default().check(&name).and_then(|()| remove::run(&name, data))
+        }
         Task::GrowDisk { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
         Task::SetSize { name, bytes } => {
             let (path, before) = file(&name)?;

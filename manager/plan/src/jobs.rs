@@ -13,11 +13,8 @@ pub const RUNNING_MAX: usize = 4;
 const RETRY_SECONDS: [u64; 5] = [2, 10, 30, 120, 300];
 /// When a node has been silent for this long, another one takes its jobs over.
 const TAKEOVER_SECONDS: u64 = 45;
-/// A job that no other node can run waits this long for its own. No job is resumed later, because a store that was
-/// rolled back unnoticed has jobs that have long ended.
+/// A job that no other node can run waits this long for its own.
 const GIVE_UP_SECONDS: u64 = 900;
-/// How often a node notes that it still has a job.
-const ATTEND_SECONDS: u64 = 60;
 
 /// What one node sees.
 #[derive(Debug, Default)]
@@ -26,25 +23,14 @@ pub struct Observed {
     pub node: String,
     /// Seconds on a clock that never jumps.
     pub now: u64,
-    /// Seconds since 1970. It only ever stops a job.
-    pub time: u64,
-    /// What it has found in its store.
-    pub inherited: Inherited,
+    /// The jobs that were unfinished in its store when that was opened. If it was rolled back, they may have ended long ago.
+    pub inherited: BTreeSet<String>,
     /// The attempts that the record had on this node when it looked, each with its last lines.
     pub attempts: BTreeMap<Ticket, (Attempt, Vec<String>)>,
     /// When it first saw each job queued.
     pub queued: BTreeMap<Ticket, u64>,
     /// For how many seconds each silent member has been so.
     pub silent: BTreeMap<String, u64>,
-}
-
-/// The jobs that were unfinished in a node's store when it was opened. Unlike later ones, they can be of any age.
-#[derive(Clone, Debug, Default)]
-pub struct Inherited {
-    /// Their IDs.
-    pub jobs: BTreeSet<String>,
-    /// The store is from a backup.
-    pub is_restored: bool,
 }
 
 impl Observed {
@@ -75,7 +61,9 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
     let mut started = Vec::new();
     for old in job::unfinished(draft.record) {
         let mut job = old.clone();
-        job.is_restored |= observed.inherited.is_restored && observed.inherited.jobs.contains(&job.status.id);
+        let is_inherited = observed.inherited.contains(&job.status.id);
+        // The record may have lost its first attempt. A later one destroys nothing without asking the disks.
+        job.status.attempt = job.status.attempt.max(is_inherited.into());
         if job.status.node != observed.node {
             take_over(&mut job, draft.record, observed);
         } else if let Some((attempt, output)) =
@@ -87,8 +75,9 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
         if job.status.state == State::Queued {
             job.status.state = state_after(&job, Attempt::Interrupted);
         }
-        if job.status.node == observed.node {
-            attend(&mut job, observed);
+        if is_inherited && job.status.state == State::Failed && job.resume == Resume::Never {
+            let why = "not resumed after the restart of a manager; repeat the command if it is still wanted";
+            job.status.output.push(why.to_owned());
         }
         if is_due(&job, observed) && (job.scope == Scope::Service || running + started.len() < RUNNING_MAX) {
             (job.status.state, job.status.attempt) = (State::Running, job.status.attempt + 1);
@@ -101,23 +90,6 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
         }
     }
     started
-}
-
-/// Fails a queued job that may come from a backup, and could undo what was done since.
-fn attend(job: &mut Job, observed: &Observed) {
-    // The time of its creation is from another clock, so it is the last resort.
-    if job.attended == 0 && observed.inherited.jobs.contains(&job.status.id) {
-        job.attended = job.status.time;
-    }
-    let age = observed.time.saturating_sub(job.attended);
-    let is_stale = job.is_restored || job.attended > 0 && age > GIVE_UP_SECONDS;
-    if is_stale && job.status.state == State::Queued {
-        job.status.state = State::Failed;
-        let why = "not resumed: it was interrupted too long ago, or the record was restored; repeat the command if it is still wanted";
-        job.status.output.push(why.to_owned());
-    } else if age >= ATTEND_SECONDS {
-        job.attended = observed.time;
-    }
 }
 
 fn state_after(job: &Job, attempt: Attempt) -> State {
@@ -191,49 +163,25 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_job_from_a_backup_is_not_resumed() {
-        const BEGIN: u64 = 1_000_000;
-        for (running, down, is_restored, expected) in [
-            (0, 800, false, State::Queued),
-            (5000, 800, false, State::Queued),
-            (0, 1000, false, State::Failed),
-            (0, 1, true, State::Failed),
-        ] {
-            let status =
-                Status { node: "a".to_owned(), state: State::Running, attempt: 1, ..Status::default() };
-            let (mut record, job) = (Record::default(), Job { status, ..Job::default() });
-            record.update(Version { writer: 1, counter: 1 }, |draft| job::append(draft, &job));
-            let passes =
-                [(0, Attempt::Running), (running, Attempt::Running), (running + down, Attempt::Interrupted)];
-            for ((seconds, attempt), counter) in passes.into_iter().zip(2..) {
-                let observed = Observed {
-                    node: "a".to_owned(),
-                    time: BEGIN + seconds,
-                    inherited: Inherited {
-                        jobs: is_restored.then(String::new).into_iter().collect(),
-                        is_restored,
-                    },
-                    attempts: [(job.ticket(), (attempt, Vec::new()))].into(),
-                    ..Observed::default()
-                };
-                record.update(Version { writer: 1, counter }, |draft| reconcile(draft, &observed));
-            }
-            assert_eq!(job::all(&record)[0].status.state, expected, "{running} {down} {is_restored}");
+    /// The state and the attempt of a queued job, once it could have started.
+    fn outcome(resume: Resume, is_inherited: bool) -> (State, u32) {
+        let (mut record, job) = (Record::default(), Job { resume, ..Job::default() });
+        let inherited = is_inherited.then(String::new).into_iter().collect();
+        let mut observed = Observed { inherited, ..Observed::default() };
+        record.update(Version { writer: 1, counter: 1 }, |draft| job::append(draft, &job));
+        for counter in 2..5 {
+            observed.update(counter * 3600, &job::unfinished(&record), |_| (Attempt::Running, Vec::new()));
+            record.update(Version { writer: 1, counter }, |draft| reconcile(draft, &observed));
         }
+        let Status { state, attempt, .. } = job::all(&record).remove(0).status;
+        (state, attempt)
     }
 
     #[test]
-    fn a_job_that_its_node_never_saw_is_as_old_as_its_request() {
-        for (is_inherited, expected) in [(false, State::Queued), (true, State::Failed)] {
-            let job = Job { status: Status { time: 1, ..Status::default() }, ..Job::default() };
-            let jobs = is_inherited.then(String::new).into_iter().collect();
-            let inherited = Inherited { jobs, is_restored: false };
-            let observed = Observed { time: 1000, inherited, ..Observed::default() };
-            let mut record = Record::default();
-            record.update(Version { writer: 1, counter: 1 }, |draft| job::append(draft, &job));
-            record.update(Version { writer: 1, counter: 2 }, |draft| reconcile(draft, &observed));
-            assert_eq!(job::all(&record)[0].status.state, expected, "{is_inherited}");
-        }
+    fn a_job_from_before_a_restart_counts_as_interrupted() {
+        assert_eq!(outcome(Resume::Never, false), (State::Running, 1));
+        assert_eq!(outcome(Resume::Never, true), (State::Failed, 1));
+        assert_eq!(outcome(Resume::Anywhere, false), (State::Running, 1));
+        assert_eq!(outcome(Resume::Anywhere, true), (State::Running, 2));
     }
 }

@@ -29,11 +29,14 @@ pub enum Resource {
 pub struct Found {
     /// As it would be exported.
     pub volume: Volume,
+    /// Tells it from any other volume of its name.
+    #[serde(default)]
+    pub identity: Option<String>,
     /// The service on it.
     pub service: Option<Service>,
     /// Also those that it got at its creation, or from its service.
     pub all_options: Options,
-    /// What an administrator has attached to the service, and would lose with it.
+    /// Why it is never removed: a program owns it, or an administrator has attached something to its service.
     pub attachment: Option<String>,
     /// The nodes on which it is in use.
     pub users: BTreeSet<String>,

@@ -121,7 +121,7 @@ mod tests {
         assert!(!has_returned(&record, "alice", "new"));
         assert!(!has_returned(&record, "bob", "old"));
 
-        let done = Progress { id: "1".into(), nodes: [].into(), errors: [].into() };
+        let done = Progress { id: "1".into(), ..Progress::default() };
         update(&mut record, |draft| change::advance(draft, &done));
         assert!(has_returned(&record, "bob", "old"));
         update(&mut record, |draft| revoke(draft, "1"));

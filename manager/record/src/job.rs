@@ -78,7 +78,7 @@ pub enum Resume {
     Anywhere,
     /// On its own node and in this directory, because its arguments may refer to them.
     Here(String),
-    /// Nowhere, because it claims nothing and so would not notice a later command.
+    /// Nowhere, because it would not notice a later command, or would destroy data without knowing what it was meant for.
     Never,
 }
 
@@ -115,12 +115,6 @@ pub struct Job {
     pub is_overtaken: bool,
     /// Orders the unfinished jobs by their creation, and the others by their end.
     pub number: u64,
-    /// When its node last attended to it, in seconds since 1970. Zero until it has.
-    #[serde(default)]
-    pub attended: u64,
-    /// A member has found it in a store from a backup, so it may have ended since.
-    #[serde(default)]
-    pub is_restored: bool,
 }
 
 /// Names one attempt.
@@ -182,7 +176,6 @@ impl Job {
         let rank = |job: &Self| (job.status.state.is_final(), job.status.attempt);
         let mut later = if rank(&self) < rank(other) { other.clone() } else { self.clone() };
         later.is_overtaken = self.is_overtaken || other.is_overtaken;
-        later.is_restored = self.is_restored || other.is_restored;
         later.status.cancelling = self.status.cancelling || other.status.cancelling;
         later
     }

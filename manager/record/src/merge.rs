@@ -102,8 +102,6 @@ fn unite_volumes((own, ours): (&Object, &Record), (other, theirs): (&Object, &Re
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -251,7 +249,7 @@ mod tests {
                         side.delivered.insert((id.clone(), node.clone()));
                         let mut nodes = side.record.get::<Change>(&id).unwrap().nodes;
                         nodes.remove(&node);
-                        side.record.update(version, |draft| change::advance(draft, &Progress { id, nodes, errors: BTreeMap::new() }));
+                        side.record.update(version, |draft| change::advance(draft, &Progress { id, nodes, ..Progress::default() }));
                     },
                     4 => *side = Side { writer: counter, ..old },
                     _ => {

@@ -310,12 +310,17 @@ pub enum Refusal {
     /// Another token has the name.
     #[error("token '{0}' already exists; delete it, or choose another name")]
     TokenExists(String),
+    /// A request to delete a volume does not say which one of that name it means.
+    #[error(
+        "'{0}' is deleted only by its 'id', so that a late request cannot delete a newer volume; see GET /v1/volumes"
+    )]
+    IdRequired(String),
     /// Two groups cannot be united.
     #[error("both groups have a node named {0}; rename or remove one of them")]
     NameClash(String),
     /// Servers that were removed have continued on their own, and would bring their changes along.
     #[error(
-        "{removed} was removed from the group of {target}, and still has a change for it; reinstall {removed}, or run 'palisade node forget {target}' there"
+        "{removed} was removed from the group of {target}, and still has a change for it; reinstall {removed}, or run 'palisade node forget {target} --purge' there"
     )]
     StaleChange {
         /// One of those servers.

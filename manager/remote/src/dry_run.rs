@@ -87,6 +87,7 @@ fn is_harmless(task: &Task) -> bool {
         | Task::Pending(
             pending::Task::Survey
             | pending::Task::Generations(_)
+            | pending::Task::Contents(_)
             | pending::Task::Identity(_)
             | pending::Task::Deletions(_),
         )

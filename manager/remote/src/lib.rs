@@ -10,6 +10,7 @@
 //! | [`catalog`] | the volumes in the record |
 //! | [`pending`] | changes that wait for a node that is down |
 //! | [`departed`] | finds the nodes that have left this cluster without its knowledge |
+//! | [`wipe`] | collects what a node checks before it destroys a disk |
 //! | [`dry_run`] | stops a command before its first change |
 //! | [`pacemaker`], [`service`], [`backups`], [`certificates`] | what has to follow when the nodes of a volume change |
 #![allow(missing_docs, reason = "internal to the program palisade")]
@@ -32,3 +33,4 @@ pub mod pending;
 mod process;
 pub mod service;
 pub mod view;
+pub mod wipe;

@@ -10,10 +10,12 @@ use palisade_node::example::volume::Volume;
 use palisade_node::interrupted;
 use palisade_node::message::{Facts, Task};
 use palisade_node::pending::Task as Step;
+use palisade_node::reports::Reports;
 use palisade_node::state::{is_connected, is_up_to_date};
 use palisade_node::tool::POLL_INTERVAL;
 use palisade_node::transport::CONNECT_TIMEOUT;
 use palisade_os::Deadline;
+pub use palisade_plan::health::{has_quorum, is_cut_off};
 use palisade_ui::{Errors, notice};
 use palisade_volume::config::edit::{self, Edit};
 use palisade_volume::config::layout::{Layout, Member};
@@ -251,11 +253,16 @@ impl View {
             && self.facts.iter().all(|(_, facts)| !facts.is_in_cluster)
     }
 
+    pub fn reports(&self) -> Reports {
+        Reports::new(&self.layout, &self.facts, &self.states)
+    }
+
     /// A replica that has every write and quorum, other than `except`.
     pub fn current_replica(&self, except: &[&str]) -> Result<&str> {
-        let name = self.name();
+        let (name, reports) = (self.name(), self.reports());
+        let health = reports.health();
         let is_current = |(node, state): &&(String, ResourceStatus)| {
-            !except.contains(&node.as_str()) && is_up_to_date(state) && has_quorum(state)
+            !except.contains(&node.as_str()) && !state.is_asynchronous() && health.has_all_writes(node)
         };
         let found =
             self.states.iter().filter(is_current).min_by_key(|(_, state)| state.role != Role::Primary);
@@ -425,6 +432,7 @@ impl View {
             members: edit::read(name, &text)?.hosts(),
             also_before: Vec::new(),
             keeps_disk: false,
+            generations: None,
             needs_certificates: self.uses_tls(&text),
             edits,
             own_edits: BTreeMap::new(),
@@ -540,17 +548,7 @@ fn check_not_left_behind(nodes: &Nodes, layout: &Layout) -> Result<()> {
     }
 }
 
-/// Whether a node of the main site has no quorum.
-pub fn is_cut_off(state: &ResourceStatus) -> bool {
-    !state.is_asynchronous() && !has_quorum(state)
-}
-
-/// An asynchronous replica only shows that of another site.
-pub fn has_quorum(state: &ResourceStatus) -> bool {
-    !state.is_asynchronous() && state.devices.iter().all(|device| device.quorum)
-}
-
-/// The same, by the facts of the volume's nodes.
+/// As [`View::check_not_half_written`], by the facts of the volume's nodes.
 pub fn check_finished_on(volume: &str, facts: &[(String, Facts)]) -> Result<()> {
     facts.iter().try_for_each(|(_, facts)| check(volume, facts.restore.as_ref(), facts.is_merging))
 }

@@ -21,6 +21,7 @@ mod linstor;
 mod managers;
 mod migration;
 mod nodes;
+mod old_decisions;
 mod opening;
 mod options;
 mod outdating;

@@ -196,8 +196,8 @@ fn a_restored_record_neither_repeats_a_job_nor_mistakes_a_namesake() {
     let id = entries()[0]["id"].clone();
     // The backups are taken while the job is unfinished.
     hold_drbdadm(&lab, "bob");
-    let job =
-        succeeds(&lab, "alice", &format!(r#"{api}/jobs -d '{{"action": "delete-volume", "name": "web"}}'"#));
+    let request = serde_json::json!({"action": "delete-volume", "name": "web", "id": id});
+    let job = succeeds(&lab, "alice", &format!("{api}/jobs -d '{request}'"));
     let job = serde_json::from_str::<serde_json::Value>(&job).unwrap()["id"].clone();
     shows(&lab, "alice", "palisade job list", "running");
     let backup = "kill -STOP $m; tar cPf /root/old.tar /var/lib/palisade/manager; kill -CONT $m";

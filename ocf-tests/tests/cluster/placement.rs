@@ -138,7 +138,14 @@ fn a_job_can_be_cancelled_and_outlives_its_terminal() {
     let add = json!({"action": "add-replica", "name": "web", "node": "dave"});
     let id = post(&lab, "dave", &add)["id"].clone();
     assert_eq!(post(&lab, "bob", &add)["id"], id);
-    assert_eq!(post(&lab, "bob", &json!({"action": "delete-volume", "name": "web"}))["code"], "conflict");
+    for (id, code) in
+        [(Value::Null, "unprocessable"), (get(&lab, "bob", "volumes")[0]["id"].clone(), "conflict")]
+    {
+        assert_eq!(
+            post(&lab, "bob", &json!({"action": "delete-volume", "name": "web", "id": id}))["code"],
+            code
+        );
+    }
     shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
     let cancelled = succeeds(&lab, "charlie", &format!("palisade job cancel {id} 2>&1"));
     assert!(cancelled.contains("rolled back") && cancelled.ends_with("cancelled\n"), "{cancelled}");

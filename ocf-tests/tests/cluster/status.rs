@@ -84,6 +84,15 @@ fn a_node_that_a_new_volume_waits_for_is_missed() {
     assert!(status.code == Some(1) && status.out.contains("2 of 3 nodes up"), "{}", status.out);
     power_on(&lab, "charlie");
     fails(&lab, "bob", "palisade volume move web alice charlie", &["charlie is already being added"]);
+    // The volume gets quorum even if its tiebreaker is missing by then.
+    succeeds(&lab, "bob", "palisade drbdadm down web");
+    succeeds(&lab, "charlie", "rm /var/lib/volumes/web");
+    shows(&lab, "alice", "palisade status --json", "\"pending\": []");
+    succeeds(
+        &lab,
+        "alice",
+        "grep 'quorum majority' /etc/drbd.d/web.res && echo data | dd of=/dev/drbd/by-res/web/0 conv=fsync,nocreat",
+    );
 }
 
 #[test]

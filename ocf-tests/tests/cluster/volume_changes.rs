@@ -193,6 +193,7 @@ fn a_node_fails_in_the_middle_of_a_move() {
     interrupt(&lab, "alice", "palisade volume move web alice dave", "% of");
     // dave already votes, so the others need it after a power failure.
     succeeds(&lab, "dave", "systemctl is-enabled palisade@web.target");
+    succeeds(&lab, "bob", "cp -p /etc/drbd.d/web.res /root && sync");
     lab.power_cut("bob").unwrap();
     for node in ["alice", "charlie"] {
         succeeds(&lab, node, "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
@@ -208,15 +209,19 @@ fn a_node_fails_in_the_middle_of_a_move() {
     volume(&lab, "move web alice dave --force");
     shows(&lab, "dave", "head -c 4 /dev/drbd100", "kept");
 
-    assert!(volume(&lab, "add-replica two charlie --tiebreaker").contains("quorum stays off"));
+    refused(&lab, "add-replica two charlie --tiebreaker", &["would have none without bob"]);
+    refused(&lab, "delete two --yes", &["bob may be using it", "--force"]);
     succeeds(&lab, "alice", "echo more | dd of=/dev/drbd101 conv=fsync status=none");
     shows(&lab, "alice", "palisade drbdadm role two", "Secondary");
     refused(&lab, "move two bob dave", &["does not use quorum, so bob may have newer data"]);
     volume(&lab, "move two bob dave --force");
 
-    // bob returns without having been told.
-    succeeds(&lab, "alice", "palisade node forget bob");
+    // bob is told only that it has left one of them.
+    succeeds(&lab, "alice", "palisade node forget bob --volume two --purge && palisade node forget bob");
+    shows(&lab, "alice", "palisade status --json", "\"pending\": []");
     power_on(&lab, "bob");
+    shows(&lab, "bob", "ls /etc/drbd.d /var/lib/volumes | xargs", "d: two.res /var/lib/volumes: two web");
+    succeeds(&lab, "bob", "cp -p /root/web.res /etc/drbd.d");
     fails(&lab, "bob", "palisade volume set web ko-count=5", &["does not include this node"]);
     fails(&lab, "bob", "palisade volume delete two --yes", &["different volume", "--on bob"]);
     succeeds(&lab, "bob", "palisade volume delete two --yes --on bob && test ! -e /var/lib/volumes/two");
@@ -323,7 +328,7 @@ fn an_unfinished_volume_is_deleted_while_a_node_is_down() {
         interrupt(&lab, "alice", &command, "connecting the nodes");
     }
     // As before its files were written.
-    let rewind = r#"palisade drbdadm down early && rm /etc/drbd.d/early.res &&
+    let rewind = r#"palisade drbdadm down early && rm /etc/drbd.d/early.res && : >/var/lib/volumes/early &&
         sed -i -E 's/(is_kept": *)true/\1false/' /var/lib/palisade/volumes/early.json && sync"#;
     for node in ["alice", "bob"] {
         succeeds(&lab, node, rewind);
@@ -372,9 +377,13 @@ fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
         fails(&lab, "charlie", &format!("palisade {command} --yes"), &["no quorum here", "alice, bob"]);
     }
 
-    fails(&lab, "charlie", "palisade volume delete idle --yes", &["no majority without alice, bob"]);
+    fails(&lab, "charlie", "palisade volume delete idle --yes --force", &["no majority without alice, bob"]);
     succeeds(&lab, "charlie", "palisade manager recover --yes");
-    succeeds(&lab, "charlie", "palisade volume delete written --yes && palisade volume delete idle --yes");
+    succeeds(
+        &lab,
+        "charlie",
+        "palisade volume delete written --yes --force && palisade volume delete idle --yes --force",
+    );
     shows(&lab, "alice", "palisade drbdadm cstate written", "Connecting");
     succeeds(&lab, "alice", "echo order | dd of=/dev/drbd101 conv=fsync");
     // As at boot: nothing uses the copies, and only their metadata knows of the write.
@@ -398,6 +407,6 @@ fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
     succeeds(
         &lab,
         "charlie",
-        "palisade manager recover --yes && palisade volume set web quorum=off --force && palisade volume delete web --yes",
+        "palisade manager recover --yes && palisade volume set web quorum=off --force && palisade volume delete web --yes --force",
     );
 }

@@ -528,8 +528,12 @@ fn delete(site: &PoolServers) {
     site.run("bob", "{ echo 'global { usage-count no; }'; cat /root/web.res; } >/etc/drbd.d/web.res");
     assert_eq!(site.files("web"), before);
 
-    site.run("alice", "rm /var/lib/volumes/web");
+    site.run(
+        "alice",
+        "rm /var/lib/volumes/web && mkdir -p /etc/palisade/guests && echo 7 >/etc/palisade/guests/web.uid",
+    );
     site.volume("delete web --yes");
+    assert_eq!(site.run("alice", "ls /etc/palisade/guests"), "web.uid.old");
     assert_eq!(site.files("web"), ["bob:/etc/drbd.d/web.res"]);
     assert_eq!(site.run("bob", "grep -v '^#' /etc/drbd.d/web.res"), "global { usage-count no; }");
     site.run("bob", "test -e /var/lib/volumes/web.old");
@@ -545,7 +549,11 @@ fn containers(site: &PoolServers) {
         site.run(node, PODMAN);
     }
     site.volume(&format!("create plain {THREE}"));
-    site.run("alice", "podman volume create --driver palisade -o size=8M -o on=alice,bob data");
+    site.run(
+        "alice",
+        "podman volume create --driver palisade -o size=8M -o on-remove=delete -o on=alice,bob data",
+    );
+    site.run("alice", "podman volume create --driver palisade -o size=8M -o on=alice,bob usual");
     let before = [site.files("plain"), site.files("data")];
     let prune = |node| site.run(node, "podman volume reload && podman volume prune -f");
     prune("bob");
@@ -554,8 +562,9 @@ fn containers(site: &PoolServers) {
     assert_eq!([site.files("plain"), site.files("data")], before);
     prune("bob");
     assert_eq!([site.files("plain"), site.files("data")], [before[0].clone(), Vec::new()]);
+    site.run("bob", "test -e /var/lib/volumes/usual");
 
-    let create = "podman volume create --driver palisade -o size=8M";
+    let create = "podman volume create --driver palisade -o size=8M -o on-remove=delete";
     site.run("bob", &format!("{create} -o on=alice,charlie far 2>&1 | grep 'could not use'"));
     site.run("alice", &format!("{create} -o on=alice,bob data"));
     // The engine gives up on a removal, and then uses the volume again.
@@ -596,13 +605,18 @@ fn a_registration_or_protection_outlasts_a_restore_and_a_move_of_its_node() {
     for name in ["restored", "moved"] {
         site.run(
             "alice",
-            &format!("podman volume create --driver palisade -o size=8M -o on=alice,bob {name}"),
+            &format!(
+                "podman volume create --driver palisade -o size=8M -o on-remove=delete -o on=alice,bob {name}"
+            ),
         );
         site.run("bob", &format!("podman volume create --driver palisade {name}"));
     }
     site.run("bob", "rm /var/lib/palisade/container-volumes/restored");
     assert!(site.volume("move moved bob dave").contains("podman volume reload"));
-    site.run("alice", "podman volume create --driver palisade -o size=8M -o on=alice,bob guarded");
+    site.run(
+        "alice",
+        "podman volume create --driver palisade -o size=8M -o on-remove=delete -o on=alice,bob guarded",
+    );
     site.run("bob", "sed -i '/Created by a container/d' /etc/drbd.d/guarded.res");
     site.volume("move guarded bob dave");
     let before = ["restored", "moved", "guarded"].map(|name| site.files(name));

@@ -45,7 +45,9 @@ enum Command {
 /// Runs a command, and returns the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
-    if matches!(args.command, Command::Create(_) | Command::Delete(_)) {
+    // A later attempt could not tell the data that was to be deleted from newer data.
+    if matches!(args.command, Command::Create(_) | Command::Delete(delete::Args { delete_volume: None, .. }))
+    {
         attempt::resume_here();
     }
     let result = match &args.command {

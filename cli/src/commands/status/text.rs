@@ -262,7 +262,7 @@ fn notes(status: &Status) -> Vec<String> {
         let is_removed = status.nodes.iter().all(|known| known.name != *node);
         let end = match error {
             Some(why) => format!("; failed: {why}"),
-            None if is_removed => format!("; this keeps it from serving old data if it returns. Once it is wiped, run 'palisade node forget {node}'"),
+            None if is_removed => format!("; if it will not return, run 'palisade node forget {node}'"),
             None => String::new(),
         };
         format!("{node}: pending since {}: {}{end}", moment(*since).unwrap_or_default(), some(changes))

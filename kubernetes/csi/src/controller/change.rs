@@ -29,6 +29,7 @@ pub fn remove(volume: &Owned) -> Result<()> {
         on,
         id: Some(field(&volume.entry.id)?),
         removed_on: None,
+        force: false,
     })
 }
 

@@ -10,13 +10,14 @@ use palisade_os::Deadline;
 use palisade_plan::definition::{Definition, Options, Role, Schedule, Service, Volume};
 use palisade_plan::observed::{Found, Observed, Resource, Work};
 use palisade_plan::step::{Action, Part, Step};
-use palisade_remote::nodes::{self, Node};
+use palisade_remote::nodes::{self, Node, Nodes};
 use palisade_remote::{attempt, operation};
 use palisade_ui::{Errors, notice};
 
 use super::input;
 use crate::backup::setup;
 use crate::service;
+use crate::volume::delete::Confirmed;
 use crate::volume::snapshot::schedule;
 use crate::volume::{self, add_replica, create, delete, grow, policy, rebuild, remove_replica, set};
 
@@ -54,6 +55,15 @@ impl Executor<'_> {
                 _ => None,
             })
         };
+        // No lock is held between the steps, and an earlier one may have taken hours.
+        let confirmed = match self.observed.get(&name) {
+            Some(Resource::Volume(found)) => found.identity.clone().map(Confirmed::Volume),
+            Some(Resource::HalfDeleted(_)) => Some(Confirmed::Remains),
+            _ => None,
+        };
+        if let Some(confirmed @ Confirmed::Volume(_)) = &confirmed {
+            confirmed.check(&Nodes::unlocked(&via.iter().cloned().collect(), CONNECT_TIMEOUT).0, &name)?;
+        }
         match step.action.clone() {
             Action::Create(volume, service) => {
                 BEGUN.remove(&name)?;
@@ -107,7 +117,15 @@ impl Executor<'_> {
             }),
             Action::Remove(Part::Volume(on)) => {
                 BEGUN.remove(&name)?;
-                delete::run(&delete::Args { name, yes: true, on, id: None, removed_on: None })
+                delete::run(&delete::Args {
+                    name,
+                    yes: true,
+                    on,
+                    id: None,
+                    removed_on: None,
+                    force: false,
+                    confirmed,
+                })
             }
             Action::Remove(Part::Node(node, _)) => {
                 // Its errors advise --force, which is not that of `apply`.

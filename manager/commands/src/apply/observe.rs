@@ -19,6 +19,7 @@ use palisade_remote::nodes::{Node, Nodes};
 use palisade_remote::operation::Holder;
 use palisade_remote::pending::delivery;
 use palisade_ui::Errors;
+use palisade_ui::text::listed;
 use palisade_volume::config::is_local;
 
 use super::input;
@@ -52,7 +53,7 @@ fn observe(wanted: &Definition, command: &str, is_needed: impl Fn(&str) -> bool)
     }
 }
 
-/// Adds the policies. Attached nodes are no part of a definition.
+/// Adds the policies and the owners. Attached nodes are no part of a definition.
 fn add_entries(observed: &mut Observed) -> Result<()> {
     for entry in catalog::current()? {
         if let Some(Resource::Volume(found)) = observed.get_mut(&entry.name)
@@ -60,6 +61,11 @@ fn add_entries(observed: &mut Observed) -> Result<()> {
             && !catalog::is_stale(&entry)
         {
             found.volume.tiebreakers.retain(|node| !entry.clients.contains(node));
+            if !entry.tags.is_empty() {
+                found
+                    .attachment
+                    .get_or_insert_with(|| format!("a program has tagged it {}", listed(&entry.tags)));
+            }
             if let Some(policy) = entry.policy {
                 (found.volume.replicas, found.volume.rebuild_after) =
                     (Some(policy.replicas), Some(Delay(policy.rebuild_after)));

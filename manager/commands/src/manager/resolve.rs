@@ -264,6 +264,7 @@ fn update(name: &str, text: &str, files: &BTreeMap<String, String>, old: &[Pendi
         also_before: files.values().map(|text| edit::words(name, text)).collect::<Result<_>>()?,
         members: layout.hosts(),
         keeps_disk: true,
+        generations: None,
         needs_certificates: updates.clone().any(|(update, _)| update.needs_certificates),
         after,
     })

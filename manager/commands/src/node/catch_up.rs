@@ -66,8 +66,9 @@ fn attempt(mut names: BTreeSet<String>, adds_nodes: bool) -> Result<()> {
         let (nodes, _) = Nodes::unlocked(&names, CONNECT_TIMEOUT);
         let listings = pending::listings(&nodes);
         // A change may bring nodes that this one does not know yet.
-        let named: BTreeSet<String> =
-            own(listing::combine(&listings)).flat_map(|change| change.participants).collect();
+        let named: BTreeSet<String> = own(listing::combine(&listings))
+            .flat_map(|change| &change.participants - &change.forgotten)
+            .collect();
         if named.is_subset(&names) {
             break (nodes.only(|node| listings.iter().any(|(answered, _)| answered == node)), listings);
         }
@@ -93,5 +94,8 @@ fn attempt(mut names: BTreeSet<String>, adds_nodes: bool) -> Result<()> {
 }
 
 fn own(changes: Vec<Pending>) -> impl Iterator<Item = Pending> {
-    changes.into_iter().filter(|change| change.participants.iter().any(|node| is_local(node)))
+    let is_dormant = |change: &Pending| !change.nodes.is_empty() && change.awaited().is_empty();
+    changes
+        .into_iter()
+        .filter(move |change| !is_dormant(change) && change.participants.iter().any(|node| is_local(node)))
 }

@@ -1,7 +1,10 @@
 //! `palisade node forget`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail, ensure};
-use palisade_node::action::{Action, Update};
+use palisade_node::action::{Action, Pending, Update};
+use palisade_node::rename::Rename;
 use palisade_remote::pending;
 use palisade_ui::{notice, outln};
 use palisade_volume::config::edit::Edit;
@@ -11,7 +14,8 @@ use super::site::Site;
 
 /// Discard the changes that wait for a node
 ///
-/// Use it for a node that was replaced or removed and has been wiped, or after you have made the changes there by hand.
+/// Use it for a node that was replaced or removed and will not return, or after you have made the changes there by hand.
+/// The removal of a node that is down is kept, so that it drops its volumes if it does return.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the node
@@ -19,12 +23,16 @@ pub struct Args {
     /// Discard only the changes of this volume
     #[arg(long)]
     volume: Option<String>,
+    /// Also discard its removal; if the node returns, it may serve old data
+    #[arg(long)]
+    purge: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let node = &args.node;
     let only = args.volume.as_ref().map_or_default(|volume| format!(" --volume {volume}"));
-    let site = Site::lock(&[], &format!("node forget {node}{only}"))?;
+    let purge = if args.purge { " --purge" } else { "" };
+    let site = Site::lock(&[], &format!("node forget {node}{only}{purge}"))?;
     let mut changes = pending::collect(&site.nodes);
     changes.retain(|change| change.nodes.contains(node));
     if let Some(volume) = &args.volume {
@@ -33,7 +41,25 @@ pub fn run(args: &Args) -> Result<()> {
     } else if changes.is_empty() {
         bail!("no change is pending for {node}");
     }
+    let left = BTreeSet::from_iter(changes.iter().filter_map(|change| match &change.action {
+        Action::Update(Update { volume, members, .. }) if !members.contains(node) => Some(volume.clone()),
+        _ => None,
+    }));
+    // A removal applies only to the file that the earlier changes of its volume produce.
+    let is_tombstone = |change: &Pending| match &change.action {
+        _ if args.purge || site.nodes.has(node) || change.recorded_on.is_empty() => false,
+        Action::LeaveCluster { .. } => true,
+        Action::Update(Update { volume, .. }) | Action::Rename(Rename { new: volume, .. }) => {
+            left.contains(volume)
+        }
+        _ => false,
+    };
     for mut change in changes {
+        if is_tombstone(&change) {
+            pending::forget(&site.nodes, &mut change, node)?;
+            outln!("{node}: no longer awaited, but kept in case it returns: {}", change.summary);
+            continue;
+        }
         pending::withdraw(&site.nodes, &mut change, node)?;
         outln!("{node}: discarded: {}", change.summary);
         if let Action::Delete { volume, .. } = &change.action {

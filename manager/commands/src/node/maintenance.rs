@@ -17,6 +17,7 @@ use palisade_node::tool::POLL_INTERVAL;
 use palisade_node::transport::CONNECT_TIMEOUT;
 use palisade_os::Deadline;
 use palisade_pacemaker::status::Status;
+use palisade_plan::health::best_disk;
 use palisade_remote::dry_run;
 use palisade_remote::nodes::{self, Node, Nodes};
 use palisade_remote::operation::Holder;
@@ -210,18 +211,6 @@ fn is_connected(peer: &ConnectionStatus) -> bool {
     peer.connection_state == ConnectionState::Connected
 }
 
-/// Whether a node reaches an UpToDate disk.
-fn has_data(state: &ResourceStatus) -> bool {
-    let of_peers =
-        state.connections.iter().flat_map(|peer| &peer.peer_devices).map(|one| one.peer_disk_state);
-    state
-        .devices
-        .iter()
-        .map(|device| device.disk_state)
-        .chain(of_peers)
-        .any(|disk| disk == DiskState::UpToDate)
-}
-
 fn end(pacemaker: Pacemaker<'_>, name: &str, services: &[Service]) -> Result<()> {
     dry_run::stop(|| [format!("{name}: would leave maintenance")])?;
     set_standby(pacemaker, name, "off")?;
@@ -290,7 +279,9 @@ pub fn wait_redundant(node: &Node, resource: &str, is_available: impl Fn(&str) -
         let peers = state.connections.len();
         state.connections.retain(|peer| is_available(&peer.name));
         // The only current copy may be on a node that is unavailable, which the caller reports.
-        if state.connections.len() < peers && state.connections.iter().all(is_connected) && !has_data(&state)
+        if state.connections.len() < peers
+            && state.connections.iter().all(is_connected)
+            && best_disk(&state) != Some(DiskState::UpToDate)
         {
             return Ok(());
         }

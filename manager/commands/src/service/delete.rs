@@ -239,9 +239,9 @@ pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {
     check_unused(nodes, name)?;
     everywhere(nodes, local::Task::PruneFiles(name.to_owned(), Vec::new()))?;
     let edit = palisade_remote::leftovers::destruction(nodes, name, None);
-    nodes
-        .chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true })
-        .map(|_| nodes.remove_entry_by(name, edit))
+    palisade_remote::wipe::Removal::decide(nodes, name)
+        .execute(nodes)
+        .map(|()| nodes.remove_entry_by(name, edit))
 }
 
 /// Stops the service and its volume, and then removes them from the CIB in one change.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use palisade_control::{DiskState, ResourceStatus};
 use palisade_node::degraded::Newcomer;
+use palisade_plan::health::best_disk;
 use palisade_record::volume::Edit;
 use palisade_remote::view::{View, find_layout, is_cut_off};
 use palisade_remote::{attempt, catalog};
@@ -95,9 +96,7 @@ pub fn attach(AttachArgs { target, network }: &AttachArgs) -> Result<()> {
 
 /// After the loss of a Primary, the current disks are only Consistent until a node is promoted.
 fn can_serve(state: &ResourceStatus) -> bool {
-    let peers = state.connections.iter().flat_map(|peer| &peer.peer_devices).map(|peer| peer.peer_disk_state);
-    let mut disks = state.devices.iter().map(|device| device.disk_state).chain(peers);
-    !is_cut_off(state) && disks.any(|disk| matches!(disk, DiskState::UpToDate | DiskState::Consistent))
+    !is_cut_off(state) && best_disk(state) >= Some(DiskState::Consistent)
 }
 
 pub fn detach(target: &Target) -> Result<()> {

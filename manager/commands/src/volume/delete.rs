@@ -16,6 +16,7 @@ use palisade_record::operation::Outcome;
 use palisade_remote::enrol::{self, Parties};
 use palisade_remote::nodes::Nodes;
 use palisade_remote::view::{self, View, excludes_this_node, lock_holder, report_pending};
+use palisade_remote::wipe::Removal;
 use palisade_remote::{catalog, dry_run, leftovers, pending};
 use palisade_ui::text::listed;
 use palisade_ui::{Errors, notice, outln};
@@ -25,6 +26,9 @@ use palisade_volume::storage::Disk;
 
 use super::{check_no_service, check_unused, degraded, stale_disk};
 use crate::{PROMPT_TIMEOUT, confirmed};
+
+/// The tag of a volume that a container engine may delete.
+pub const DISPOSABLE: &str = "on-remove=delete";
 
 /// Delete a volume and its data from all its nodes
 ///
@@ -46,6 +50,39 @@ pub struct Args {
     /// For the volume plugin: a container engine on this node has removed the volume; keep it if another node references it
     #[arg(long, value_name = "NODE", hide_short_help = true)]
     pub removed_on: Option<String>,
+    /// Even if the volume does not use quorum, and a replica that may be using it is unreachable
+    #[arg(long)]
+    pub force: bool,
+    /// Set if the deletion was confirmed long before this command.
+    #[arg(skip)]
+    pub confirmed: Option<Confirmed>,
+}
+
+/// What the name stood for when a deletion was confirmed.
+#[derive(Debug)]
+pub enum Confirmed {
+    /// The volume with this identity.
+    Volume(String),
+    /// The rest of an interrupted deletion.
+    Remains,
+}
+
+impl Confirmed {
+    /// Fails if the name stands for another volume by now.
+    pub fn check(&self, nodes: &Nodes, name: &str) -> Result<()> {
+        let found = leftovers::identities(nodes, name);
+        let is_same = match self {
+            Self::Volume(identity) => found.iter().all(|(_, one)| one == identity),
+            Self::Remains => {
+                let facts =
+                    nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.to_owned(), disk: None }))?;
+                let mut begun = facts.iter().filter_map(|(_, facts)| facts.unfinished.as_ref());
+                found.is_empty() || begun.any(|begun| begun.change == Change::Delete)
+            }
+        };
+        ensure!(is_same, "another volume has got the name '{name}' meanwhile; it was left alone");
+        Ok(())
+    }
 }
 
 /// The volume as this node knows it.
@@ -111,6 +148,7 @@ pub fn run(args: &Args) -> Result<()> {
     };
     let Target { noted, layout, mut names } = known;
     let targets = names.clone();
+    args.confirmed.iter().try_for_each(|confirmed| confirmed.check(&nodes, name))?;
     let restored = chosen_leftovers(&nodes, args)?;
     let mut is_leftover = !restored.is_empty();
     if is_leftover {
@@ -151,6 +189,7 @@ pub fn run(args: &Args) -> Result<()> {
         (_, Some((node, reason))) => bail!("{node}: {reason}"),
     };
     view.iter().try_for_each(View::check_may_destroy)?;
+    view.iter().filter(|_| !args.force).try_for_each(check_no_hidden_user)?;
     names.retain(|name| nodes.has(name));
     let mut facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if noted.is_some() {
@@ -204,6 +243,7 @@ pub fn run(args: &Args) -> Result<()> {
         let later = absent.keys().map(|node| format!("{node}: would delete {name} when it returns"));
         found.map(|(node, _)| format!("{node}: would delete {name}")).chain(later)
     })?;
+    let removal = Removal::decide(&nodes.only(|node| names.contains(node)), name);
     let mut recorded = None;
     if let Some(layout) = layout.filter(|_| !is_leftover) {
         nodes.claim(Some(name), &Parties { volume: None, ..Parties::of_volume(&layout) })?;
@@ -212,7 +252,7 @@ pub fn run(args: &Args) -> Result<()> {
         let view = view.or_else(|| View::of(&nodes, &absent, &layout).ok().filter(|_| noted.is_none()));
         let deletion = match (view, begun.filter(|_| !absent.is_empty())) {
             (Some(view), _) => {
-                stale_disk::discard(&view, |_| true)?;
+                stale_disk::discard(&view, &BTreeSet::new(), |_| true)?;
                 Some(view.deletion()?)
             }
             (None, Some(begun)) => Some(deletion_of_unfinished(name, &begun.text)?),
@@ -229,7 +269,7 @@ pub fn run(args: &Args) -> Result<()> {
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {
         let is_due = |node: &str| names.contains(node) && is_local(node) == last;
-        nodes.chosen::<()>(is_due, &Task::Remove { name: name.clone(), data: true })?;
+        removal.execute(&nodes.only(is_due))?;
     }
     recorded.iter_mut().try_for_each(|change| pending::apply(&nodes, change))?;
     if recorded.is_none()
@@ -247,6 +287,19 @@ pub fn run(args: &Args) -> Result<()> {
     } else {
         outln!("{name}: removed from {names}");
     }
+    Ok(())
+}
+
+/// Without quorum, nothing keeps a replica that is cut off from using the volume.
+fn check_no_hidden_user(view: &View) -> Result<()> {
+    let mut absent = view.absent_replicas();
+    absent.retain(|node| !view.layout.is_async(node));
+    ensure!(
+        absent.is_empty() || view.uses_quorum(),
+        "'{}' does not use quorum, so {} may be using it; make sure that it is unused there, then use --force",
+        view.name(),
+        listed(&absent)
+    );
     Ok(())
 }
 
@@ -270,6 +323,7 @@ fn reason_to_keep(
     Ok(match held.chain(&entry.held_by).find(|node| !is_local(node)) {
         Some(node) if nodes.has(node) => Some(format!("a container engine on {node} still references it")),
         Some(node) => Some(format!("it was registered on {node} when that node left it")),
+        None if !entry.tags.contains(DISPOSABLE) => Some(format!("it was created without '-o {DISPOSABLE}'")),
         None if entry.protected => Some("a former node may have protected it".to_owned()),
         None => files
             .iter()
@@ -338,9 +392,7 @@ fn remove_newcomers(layout: &Layout) {
         if facts.volume.is_none()
             && facts.unfinished.is_some_and(|begun| begun.seed.is_some() && layout.is_same(&begun.layout))
         {
-            reasons
-                .ok(nodes
-                    .chosen::<()>(|host| host == node, &Task::Remove { name: name.clone(), data: false }));
+            reasons.ok(nodes.chosen::<()>(|host| host == node, &Task::undo(name)));
         }
     }
     reasons.warn();

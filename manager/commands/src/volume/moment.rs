@@ -1,13 +1,14 @@
 //! Stops the writes to a volume, so that snapshots or views on several replicas have the same point in time.
 
 use anyhow::{Result, bail};
-use palisade_conf::hostnames_equal;
-use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_control::{ResourceStatus, Role};
 use palisade_node::message::Task;
+use palisade_node::reports::Reports;
 use palisade_node::service::outside;
 use palisade_node::state::volume_bytes;
+use palisade_plan::health::is_deposed;
 use palisade_remote::nodes::Nodes;
-use palisade_remote::view::{View, has_quorum};
+use palisade_remote::view::View;
 use palisade_ui::notice;
 
 use super::{all_connected, wait_replicated};
@@ -64,9 +65,9 @@ fn stop_writes(View { nodes, layout, facts, .. }: &View, label: &str) -> Result<
         wait_replicated(nodes.get(node)?, name)?;
     }
     let states = states(nodes, name)?;
-    let is_current =
-        |(node, _): &&(String, ResourceStatus)| layout.is_replica(node) && has_all_writes(node, &states);
-    let replicas: Vec<_> = states.iter().filter(is_current).cloned().collect();
+    let reports = Reports::new(layout, facts, &states);
+    let health = reports.health();
+    let replicas: Vec<_> = states.iter().filter(|(node, _)| health.has_all_writes(node)).cloned().collect();
     let Some(bytes) = replicas.iter().map(|(_, state)| volume_bytes(state)).max() else {
         bail!("no replica of '{name}' is known to have all writes; see 'palisade explain {name}'");
     };
@@ -84,9 +85,6 @@ fn stop_writes(View { nodes, layout, facts, .. }: &View, label: &str) -> Result<
 /// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
 fn states(nodes: &Nodes, name: &str) -> Result<Vec<(String, ResourceStatus)>> {
     let all = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
-    let is_deposed = |state: &ResourceStatus| {
-        state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"))
-    };
     Ok(all
         .into_iter()
         .filter_map(|(node, state)| Some((node, state.filter(|state| !is_deposed(state))?)))
@@ -95,26 +93,4 @@ fn states(nodes: &Nodes, name: &str) -> Result<Vec<(String, ResourceStatus)>> {
 
 fn is_stuck(state: &ResourceStatus) -> bool {
     state.role == Role::Primary && state.suspended()
-}
-
-/// Whether a node's disk is UpToDate, in its own view and in that of every other Primary. Without quorum, it may be stale even so.
-fn has_all_writes(host: &str, states: &[(String, ResourceStatus)]) -> bool {
-    let is_good = |disk: DiskState| disk == DiskState::UpToDate;
-    let vouches = |primary: &ResourceStatus| {
-        let peers = primary.connections.iter().filter(|peer| hostnames_equal(&peer.name, host));
-        peers.flat_map(|peer| &peer.peer_devices).all(|device| is_good(device.peer_disk_state))
-    };
-    let own = states.iter().find(|(node, _)| node == host);
-    own.is_some_and(|(_, state)| state.devices.iter().all(|device| is_good(device.disk_state)))
-        && own.is_some_and(|(_, own)| {
-            if own.is_asynchronous() { has_no_lag(own.node_id, states) } else { has_quorum(own) }
-        })
-        && states.iter().all(|(_, state)| state.role != Role::Primary || vouches(state))
-}
-
-/// Only the other site knows what an asynchronous replica lacks.
-fn has_no_lag(id: i32, states: &[(String, ResourceStatus)]) -> bool {
-    let lags =
-        states.iter().filter(|(_, state)| !state.is_asynchronous()).flat_map(|(_, state)| state.lags());
-    lags.filter(|lag| lag.node == id).filter_map(|lag| lag.bytes).max() == Some(0)
 }

@@ -1,11 +1,14 @@
 //! `palisade volume move`.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use palisade_node::degraded::Newcomer;
 use palisade_node::message::{Change, Facts, Task};
+use palisade_node::reports::Reports;
+use palisade_node::wipe::check_spare;
 use palisade_remote::dry_run;
 use palisade_remote::nodes::Nodes;
 use palisade_remote::view::{View, find_layout, lock_holder};
+use palisade_remote::wipe::Removal;
 use palisade_ui::outln;
 use palisade_volume::config::edit;
 use palisade_volume::config::network::Network;
@@ -58,9 +61,9 @@ pub fn run(args: &Args) -> Result<()> {
     let view = View::lock(name, &[to], &format!("move {name} {from} {to}"))?;
     if view.layout.member(from).is_none() && view.has_volume(to) && !view.is_joining(to) {
         dry_run::stop(|| [format!("{name}: is already on {to}; any remains on {from} would be deleted")])?;
-        let text = view.text.clone();
+        let (text, reports) = (view.text.clone(), view.reports());
         drop(view);
-        remove_leftover(args, &text)?;
+        remove_leftover(args, &text, &reports)?;
     } else {
         let has_disk = view.layout.is_replica(from) || view.layout.is_replica(to);
         let newcomer = Newcomer {
@@ -87,7 +90,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// The released version could be interrupted after it had taken the old node out of the volume, and before it had
 /// removed the disk there.
-fn remove_leftover(args: &Args, text: &str) -> Result<()> {
+fn remove_leftover(args: &Args, text: &str, reports: &Reports) -> Result<()> {
     let Args { name, from, .. } = args;
     let (nodes, _) = Nodes::available(&[from.clone()].into(), &lock_holder(&format!("move {name}"), name))?;
     let Ok(old) = nodes.get(from) else { return Ok(()) };
@@ -101,5 +104,6 @@ fn remove_leftover(args: &Args, text: &str) -> Result<()> {
             bail!("{from}: '{name}' is a different volume on that node; refusing to modify it");
         }
     }
-    old.request(&Task::Remove { name: name.clone(), data: true })
+    check_spare(name, Some(reports), |_| true).with_context(|| format!("{from} keeps its copy for now"))?;
+    Removal::decide(&nodes, name).execute(&nodes)
 }

@@ -235,6 +235,7 @@ mod tests {
             networks: Vec::new(),
             common: BTreeSet::new(),
             is_disk_missing: false,
+            has_pool_failed: false,
             dead_mount: None,
             is_mounted: false,
             has_database: false,

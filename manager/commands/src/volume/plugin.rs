@@ -5,7 +5,7 @@
 //! mounting needs no manager.
 //!
 //! An engine knows the containers of its own node only, and prunes what those do not use. So `Remove` deletes data only if
-//! an engine created the volume, and this node is the last one that [holds](holders) it.
+//! an engine created the volume with `on-remove=delete`, and this node is the last one that [holds](holders) it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,6 +30,7 @@ use palisade_volume::config::{is_local, load_layout};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::volume::delete::DISPOSABLE;
 use crate::volume::{DEMOTE_TIMEOUT, create, list};
 
 const LIMITS: Limits = Limits {
@@ -181,8 +182,17 @@ impl Plugin {
         let (size, on) = (option("size", size), option("on", on));
         let (tiebreaker, pool, kind) =
             (option("tiebreaker", tiebreaker), option("pool", pool), option("mkfs", &None));
+        let tags = match option("on-remove", &None).as_deref() {
+            None | Some("keep") => Vec::new(),
+            Some("delete") => vec![DISPOSABLE],
+            Some(other) => {
+                bail!("invalid value '{}' for on-remove; use keep or delete", other.escape_debug())
+            }
+        };
         if let Some(other) = given.keys().next() {
-            bail!("unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs");
+            bail!(
+                "unknown option '{other}'; valid options are size, on, tiebreaker, pool, mkfs and on-remove"
+            );
         }
         if let Some(other) = kind.as_ref().filter(|kind| !create::KINDS.contains(&kind.as_str())) {
             bail!("unsupported file system '{}'; use {}", other.escape_debug(), create::KINDS.join(" or "));
@@ -202,6 +212,7 @@ impl Plugin {
         run_job(json!({
             "action": "create-volume", "name": params.name, "size": size, "on": Vec::from_iter(on.split(',')),
             "tiebreaker": tiebreaker, "pool": pool, "mkfs": kind.as_deref().unwrap_or("ext4"), "for-containers": true,
+            "tags": tags,
         }))
         // Another node's engine may have been faster.
         .or_else(|why| if exists() { Ok(()) } else { Err(why) })

@@ -48,10 +48,8 @@ pub fn run(Args { name, only }: &Args) -> Result<()> {
         let (policy, remedies) = rebuild.decide(&view, &group)?;
         let (layout, lost) = (view.layout.clone(), rebuild.lost(&view, &group)?);
         if remedies.is_empty() {
-            if view.replica_states().iter().filter(|(_, state)| is_up_to_date(state)).count()
-                >= policy.replicas
-            {
-                stale_disk::discard(&view, |_| true)?;
+            if view.reports().health().current_copies() >= policy.replicas {
+                stale_disk::discard(&view, &BTreeSet::new(), |_| true)?;
             }
             lost.iter().for_each(|node| {
                 notice(&format!("{node} stays a node of {name}, because no other can take its place"));
@@ -198,8 +196,7 @@ impl Rebuild {
                     old: begun.replaces.clone(),
                 }));
             } else if !is_member {
-                let removed =
-                    nodes.get(node)?.request::<()>(&Task::Remove { name: self.name.clone(), data: false });
+                let removed = nodes.get(node)?.request::<()>(&Task::undo(&self.name));
                 Errors::from_iter(removed.err()).warn();
             }
         }
@@ -208,7 +205,8 @@ impl Rebuild {
 
     fn plan(&self, mut view: View, policy: &Policy, remedy: &Remedy) -> Result<Plan> {
         self.failed.iter().for_each(|node| view.abandon_join(node));
-        stale_disk::discard(&view, |node| remedy.has_disk && remedy.new.as_deref() == Some(node))?;
+        let lost = view.reports().copies(|_| true).1.into_iter().map(str::to_owned).collect();
+        stale_disk::discard(&view, &lost, |node| remedy.has_disk && remedy.new.as_deref() == Some(node))?;
         let network =
             policy.network.as_deref().map(str::parse).transpose().map_err(|why: String| anyhow!(why))?;
         let newcomer = |host: &String| Newcomer {

@@ -8,6 +8,7 @@ use palisade_control::{DiskState, ResourceStatus};
 use palisade_node::action::Action;
 use palisade_node::message::Task;
 use palisade_node::rename::Rename;
+use palisade_plan::health::{best_disk, is_cut_off};
 use palisade_remote::view::{View, find_layout};
 use palisade_remote::{catalog, dry_run, pending};
 use palisade_ui::outln;
@@ -57,12 +58,8 @@ pub fn run(Args { name, new }: &Args) -> Result<()> {
     )?;
     degraded::cancel(&view.nodes, name)?;
     let layout = Layout { name: new.clone(), ..view.layout.clone() };
-    let has_data = |state: &ResourceStatus| {
-        let peers =
-            state.connections.iter().flat_map(|peer| &peer.peer_devices).map(|one| one.peer_disk_state);
-        let mut disks = state.devices.iter().map(|device| device.disk_state).chain(peers);
-        disks.any(|disk| disk == DiskState::UpToDate) && state.devices.iter().all(|device| device.quorum)
-    };
+    let has_data =
+        |state: &ResourceStatus| best_disk(state) == Some(DiskState::UpToDate) && !is_cut_off(state);
     for node in view.nodes.only(|host| view.state(host).is_some()).sessions {
         wait_connected(&node, &layout, |_| true)?;
         wait(&node, new, "quorum and an UpToDate disk", Some(CONNECT_TIMEOUT), has_data)?;

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use palisade_node::action::Action;
-use palisade_node::snapshot::Task;
 use palisade_node::stale_disk::StaleDisk;
 use palisade_record::volume::{Edit, OldDisk};
 use palisade_remote::view::View;
-use palisade_remote::{catalog, pending};
+use palisade_remote::{catalog, pending, wipe};
 use palisade_roster::Roster;
-use palisade_ui::{Errors, notice};
-use palisade_volume::storage::snapshots::{Snapshot, Tag};
+use palisade_ui::notice;
 
 /// Notes the disk of a replica that is about to be dropped.
 pub fn remember(view: &View, node: &str) -> Result<()> {
@@ -22,23 +20,16 @@ pub fn remember(view: &View, node: &str) -> Result<()> {
     view.edit_entry(Edit::OldDisks(disks))
 }
 
-/// Records the deletion of the noted disks on the chosen nodes, once the volume no longer needs them.
-pub fn discard(view: &View, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+/// Records the deletion of the noted disks on the chosen nodes, once the volume no longer needs them. The `lost` replicas
+/// need not be current for that.
+pub fn discard(view: &View, lost: &BTreeSet<String>, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
     let all = catalog::find(&view.layout).unwrap_or_default().old_disks;
     let (disks, others): (BTreeSet<_>, _) = all.into_iter().partition(|disk| is_chosen(&disk.node));
     if disks.is_empty() || view.has_undecided_data() || view.verify_difference().is_some() {
         return Ok(());
     }
     let volume = view.name().to_owned();
-    let lists = view
-        .replicas()
-        .survey::<Vec<Snapshot>>(&Task::List { name: volume.clone() }.into(), &mut Errors::default());
-    let snapshots: Vec<Tag> = lists
-        .into_iter()
-        .flat_map(|(_, list)| list)
-        .filter(|one| !one.is_invalid)
-        .filter_map(|one| one.tag)
-        .collect();
+    let snapshots = wipe::snapshots(&view.replicas(), &volume);
     let rosters = view.states.iter().flat_map(|(_, state)| state.obstacles.rosters.values());
     let lineage =
         rosters.filter_map(|status| status.record).map(|record| Roster::from(record).lineage).next();
@@ -55,6 +46,7 @@ pub fn discard(view: &View, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
             generations,
             lineage,
             snapshots: snapshots.clone(),
+            lost: lost.clone(),
         };
         pending::store(
             &view.nodes,

@@ -46,6 +46,12 @@ pub async fn create_job(
     }
     check_arguments(&job).await?;
     let submitted = agree::commit(&manager, |draft| {
+        // A container engine's removal is bound to its volume by the node's own note.
+        if let Action::DeleteVolume { name, id: None, removed_on: None, .. } = &action
+            && !volume::named(draft.record, &name.to_string()).is_empty()
+        {
+            return Err(Refusal::IdRequired(name.to_string()));
+        }
         let mut job = job.clone();
         job.status.node = runner(draft.record, &job, &manager.name, |node| !silent.contains_key(node))
             .unwrap_or(job.status.node);

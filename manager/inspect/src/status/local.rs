@@ -468,7 +468,7 @@ fn votes(cib: &Cib, node: &str) -> bool {
 
 fn waiting() -> Vec<Waiting> {
     let of = |change: Pending| {
-        change.nodes.clone().into_iter().map(move |node| Waiting {
+        change.awaited().into_iter().map(move |node| Waiting {
             id: change.id.clone(),
             change: change.summary.clone(),
             since: change.stamp / 1000,

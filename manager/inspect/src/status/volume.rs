@@ -1,15 +1,14 @@
-//! Judges a volume from the reports of its nodes. Where two reports disagree, the worse one counts.
+//! Describes a volume from the reports of its nodes. [`palisade_plan::health`] judges its copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use palisade_control::render::{done_of_all, ms_left};
-use palisade_control::{
-    ConnectionState, ConnectionStatus, DiskState, LagStatus, ReplicationState, ResourceStatus, Role,
-};
+use palisade_control::{ConnectionStatus, DiskState, LagStatus, ReplicationState, ResourceStatus, Role};
 use palisade_node::backup::record;
 use palisade_node::state::{is_connected, is_up_to_date};
-use palisade_roster::{NodeId, NodeMask, Roster};
+use palisade_plan::health::{self, Member as Node};
+use palisade_roster::Roster;
 use serde::Serialize;
 
 use super::Health;
@@ -159,200 +158,83 @@ fn own(resource: &Resource) -> &str {
 /// The reports about one volume.
 struct Evidence<'r> {
     reports: &'r [&'r Resource],
-    /// The nodes that have answered, even if they do not have the volume.
-    answered: &'r BTreeSet<&'r str>,
-    hosts: Vec<&'r Host>,
+    health: health::Health<'r>,
+}
+
+/// The worst lag among the volumes of `host`, as `from` knows it.
+fn lag_of(from: Node<'_>, host: Node<'_>) -> Option<LagStatus> {
+    let lags = from.state?.lags().filter(|lag| host.has_id(lag.node));
+    let worst = *lags.max_by_key(|lag| (lag.seconds.is_none(), lag.seconds, lag.bytes))?;
+    let has_image = |state: &ResourceStatus| state.devices.iter().all(|device| has_image(state, device));
+    Some(match host.state {
+        Some(state) if lag::own(state).is_some_and(|own| own.restored) => {
+            LagStatus { node: worst.node, restored: true, ..LagStatus::default() }
+        }
+        Some(state) if !has_image(state) => LagStatus { seconds: None, complete_at: None, ..worst },
+        Some(state) if !from.reaches(host) => lag::while_apart(worst, lag::own(state)),
+        _ => worst,
+    })
 }
 
 impl<'r> Evidence<'r> {
-    fn state(&self, host: &str) -> Option<&'r ResourceStatus> {
-        self.reports.iter().find(|report| own(report) == host)?.state.as_ref()
-    }
-
-    fn running(&self) -> impl Iterator<Item = (&'r Host, &'r ResourceStatus)> {
-        self.hosts.iter().filter_map(|host| Some((*host, self.state(&host.name)?)))
-    }
-
-    fn peer(&self, from: &Host, to: &Host) -> Option<&'r ConnectionStatus> {
-        let peers = &self.state(&from.name)?.connections;
-        // DRBD 8.4 has one peer, without an ID.
-        peers.iter().find(|peer| i64::from(peer.peer_node_id) == i64::from(to.id) || peer.peer_node_id < 0)
-    }
-
-    /// `None` if neither end has answered.
-    fn is_linked(&self, one: &Host, other: &Host) -> Option<bool> {
-        let says = |from: &Host, to: &Host| {
-            let is_connected =
-                self.peer(from, to).is_some_and(|peer| peer.connection_state == ConnectionState::Connected);
-            self.answered.contains(from.name.as_str()).then_some(is_connected)
-        };
-        says(one, other).into_iter().chain(says(other, one)).min()
-    }
-
-    fn reaches(&self, from: &Host, to: &Host) -> bool {
-        from.id == to.id || self.is_linked(from, to) == Some(true)
-    }
-
-    /// The worst lag among the volumes of `host`, as `from` knows it.
-    fn lag(&self, from: &Host, host: &Host) -> Option<LagStatus> {
-        let lags = self.state(&from.name)?.lags().filter(|lag| i64::from(lag.node) == i64::from(host.id));
-        let worst = *lags.max_by_key(|lag| (lag.seconds.is_none(), lag.seconds, lag.bytes))?;
-        let has_image = |state: &ResourceStatus| state.devices.iter().all(|device| has_image(state, device));
-        Some(match self.state(&host.name) {
-            Some(state) if lag::own(state).is_some_and(|own| own.restored) => {
-                LagStatus { node: worst.node, restored: true, ..LagStatus::default() }
+    fn new(reports: &'r [&'r Resource], answered: &BTreeSet<&str>) -> Self {
+        let hosts: BTreeMap<&str, &'r Host> =
+            reports.iter().flat_map(|report| &report.hosts).map(|host| (&*host.name, host)).collect();
+        let node = |host: &'r Host| {
+            let report = reports.iter().find(|report| own(report) == host.name);
+            let mut problems = report.into_iter().flat_map(|report| &report.problems);
+            Node {
+                name: &host.name,
+                id: host.id,
+                has_disk: host.has_disk,
+                has_answered: answered.contains(host.name.as_str()),
+                state: report.and_then(|report| report.state.as_ref()),
+                has_lost_disk: problems.any(|problem| pools::LOST.contains(&&*problem.short)),
             }
-            Some(state) if !has_image(state) => LagStatus { seconds: None, complete_at: None, ..worst },
-            Some(state) if !self.reaches(from, host) => lag::while_apart(worst, lag::own(state)),
-            _ => worst,
-        })
-    }
-
-    /// Whether a node has every write to a volume, by its own word and by that of `leader`.
-    fn has_copy(&self, leader: &Host, host: &Host, volume: u16) -> bool {
-        let is_equal = |one: &palisade_control::PeerDeviceStatus| {
-            // In a resync with an UpToDate peer, the marks are what the leader lacks, or space that a resize has added.
-            let resyncs = matches!(
-                one.replication_state,
-                ReplicationState::SyncTarget
-                    | ReplicationState::PausedSyncT
-                    | ReplicationState::SyncSource
-                    | ReplicationState::PausedSyncS
-            );
-            one.volume == volume
-                && one.peer_disk_state == DiskState::UpToDate
-                && (one.out_of_sync == 0 || resyncs)
         };
-        let is_vouched_for = host.id == leader.id
-            || self.peer(leader, host).is_some_and(|peer| peer.peer_devices.iter().any(is_equal));
-        let says_so = |state: &ResourceStatus| {
-            state
-                .devices
-                .iter()
-                .any(|device| device.volume == volume && device.disk_state == DiskState::UpToDate)
-        };
-        host.has_disk
-            && self.lag(leader, host).is_none()
-            && self.reaches(leader, host)
-            && is_vouched_for
-            && self.state(&host.name).is_none_or(says_so)
-            && !self.has_lost_disk(host)
+        let quorum = reports.iter().find_map(|report| report.quorum.as_deref());
+        Self { reports, health: health::health(hosts.into_values().map(node).collect(), quorum) }
     }
 
-    /// An engine notices a failed pool only at its next I/O, and a deleted file only at its next start.
-    fn has_lost_disk(&self, host: &Host) -> bool {
-        let mut problems =
-            self.reports.iter().filter(|report| own(report) == host.name).flat_map(|report| &report.problems);
-        problems.any(|problem| pools::LOST.contains(&&*problem.short))
-    }
-
-    fn volumes(&self, host: &Host) -> impl Iterator<Item = u16> {
-        self.state(&host.name).into_iter().flat_map(|state| &state.devices).map(|device| device.volume)
-    }
-
-    /// The same for all volumes.
-    fn is_current(&self, leader: &Host, host: &Host) -> bool {
-        self.volumes(leader).map(|volume| self.has_copy(leader, host, volume)).min() == Some(true)
-    }
-
-    /// Of the volume that has the fewest. No single node need have a copy of each.
-    fn current_copies(&self, leader: &Host) -> usize {
-        let count = |volume| self.hosts.iter().filter(|host| self.has_copy(leader, host, volume)).count();
-        self.volumes(leader).map(count).min().unwrap_or(0)
-    }
-
-    fn current(&self, leader: &Host) -> Vec<&'r Host> {
-        self.hosts.iter().copied().filter(|host| self.is_current(leader, host)).collect()
+    fn hosts(&self) -> impl Iterator<Item = Node<'r>> {
+        self.health.members.iter().copied()
     }
 
     /// A volume that no node can serve still has the guarantee: that may be why it is unavailable.
-    fn is_guaranteed(&self, leader: Option<&Host>) -> bool {
-        let counts = |(host, _): &(&Host, _)| leader.is_none_or(|leader| leader.name == host.name);
-        let mut states = self.running().filter(counts).map(|(_, state)| state).peekable();
+    fn is_guaranteed(&self) -> bool {
+        let counts =
+            |(host, _): &(Node<'r>, _)| self.health.leader.is_none_or(|leader| leader.name == host.name);
+        let mut states = self.health.running().filter(counts).map(|(_, state)| state).peekable();
         states.peek().is_some() && states.all(ResourceStatus::is_guaranteed)
     }
 
-    /// The node whose view counts: the Primary, or else the one that reaches most copies. It can serve the volume.
-    fn leader(&self) -> Option<&'r Host> {
-        // An asynchronous replica serves nothing. It only speaks for the nodes that have not answered.
-        let speaks = |host: &Host, state: &ResourceStatus| {
-            !state.is_asynchronous() || self.current(host).iter().any(|copy| self.state(&copy.name).is_none())
-        };
-        let candidates = self
-            .running()
-            .filter(|(host, state)| can_serve(state) && self.current_copies(host) > 0 && speaks(host, state));
-        let rank = |(host, state): &(&Host, &ResourceStatus)| {
-            // Without quorum, two disconnected copies are both UpToDate. The newer one has writes to send.
-            let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
-            let is_ahead = peers.any(|device| device.out_of_sync > 0);
-            (
-                state.role == Role::Primary,
-                !state.is_asynchronous(),
-                self.current_copies(host),
-                is_ahead,
-                host.has_disk,
-            )
-        };
-        candidates.max_by_key(rank).map(|(host, _)| host)
-    }
-
     /// See [`are_rivals`].
-    fn rivals(&self) -> Option<(&'r Host, &'r Host)> {
+    fn rivals(&self) -> Option<(Node<'r>, Node<'r>)> {
         self.pairs().find(|(one, other)| {
-            self.state(&one.name)
-                .zip(self.state(&other.name))
-                .is_some_and(|(one, other)| are_rivals(one, other))
+            one.state.zip(other.state).is_some_and(|(one, other)| are_rivals(one, other))
         })
     }
 
-    fn is_primary(&self, host: &Host) -> bool {
-        match self.state(&host.name) {
+    /// The connections to a node, as its peers report them.
+    fn seen(&self, host: Node<'r>) -> impl Iterator<Item = &'r ConnectionStatus> {
+        self.hosts().filter(move |other| other.reaches(host)).filter_map(move |other| other.peer(host))
+    }
+
+    fn is_primary(&self, host: Node<'r>) -> bool {
+        match host.state {
             Some(state) => state.role == Role::Primary,
-            None => self.running().any(|(other, _)| {
-                self.reaches(other, host)
-                    && self.peer(other, host).is_some_and(|peer| peer.peer_role == Role::Primary)
-            }),
+            None => self.seen(host).any(|peer| peer.peer_role == Role::Primary),
         }
     }
 
-    /// Whether one of the current copies could go on without `lost`.
-    fn survives(&self, leader: &Host, lost: &Host) -> bool {
-        let mut copies = self.current(leader).into_iter().filter(|copy| copy.id != lost.id);
-        copies.any(|copy| self.keeps_quorum(leader, copy, lost))
-    }
-
-    fn keeps_quorum(&self, leader: &Host, copy: &Host, lost: &Host) -> bool {
-        let stays =
-            |host: &&Host| host.id != lost.id && self.reaches(leader, host) && self.reaches(copy, host);
-        let left: Vec<&Host> = self.hosts.iter().copied().filter(stays).collect();
-        let id = |host: &Host| NodeId::new(host.id.try_into().ok()?);
-        let rosters = self.state(&leader.name).into_iter().flat_map(|state| state.obstacles.rosters.values());
-        let mut rosters =
-            rosters.filter_map(|status| Some((status, Roster::from(status.record?)))).peekable();
-        let quorum = self.reports.iter().find_map(|report| report.quorum.as_deref());
-        if rosters.peek().is_some() {
-            rosters.all(|(status, roster)| {
-                let voting = left.iter().filter(|host| {
-                    !status.abstaining.iter().any(|one| i64::from(*one) == i64::from(host.id))
-                });
-                let votes: NodeMask = voting.filter_map(|host| id(host)).collect();
-                // Without quorum, a roster exists only where a fence replaces the peer's vote.
-                roster.is_quorum(votes, id(lost).filter(|_| quorum.is_none()))
-                    && !roster.holders.and(votes).is_empty()
-            })
-        } else {
-            quorum.is_none_or(|quorum| has_drbd_quorum(quorum, &self.hosts, &left))
-        }
-    }
-
-    fn since(&self, leader: &Host) -> Option<u64> {
-        let history = self.state(&leader.name)?.history.as_ref()?;
+    fn since(&self) -> Option<u64> {
+        let leader = self.health.leader?;
+        let history = leader.state?.history.as_ref()?;
         let missing = self
-            .hosts
-            .iter()
-            .filter(|host| !self.reaches(leader, host) || host.has_disk && !self.is_current(leader, host));
-        let of = |host: &&Host| {
-            let state = self.state(&host.name).filter(|_| self.reaches(leader, host));
+            .hosts()
+            .filter(|host| !leader.reaches(*host) || host.has_disk && !self.health.is_current(host.name));
+        let of = |host: Node<'r>| {
+            let state = host.state.filter(|_| leader.reaches(host));
             // No time is recorded for blocks that are marked between two UpToDate disks.
             if state.is_some_and(is_up_to_date) {
                 return None;
@@ -366,35 +248,36 @@ impl<'r> Evidence<'r> {
         missing.filter_map(of).min()
     }
 
-    fn member(&self, host: &Host, leader: Option<&Host>) -> Member {
-        let seen = self
-            .running()
-            .filter(|(other, _)| self.reaches(other, host))
-            .filter_map(|(other, _)| self.peer(other, host));
-        let disk = match self.state(&host.name) {
+    fn member(&self, host: Node<'r>) -> Member {
+        let disk = match host.state {
             Some(state) => state.devices.iter().map(|device| device.disk_state).min(),
-            None => seen.flat_map(|peer| &peer.peer_devices).map(|device| device.peer_disk_state).min(),
+            None => {
+                self.seen(host).flat_map(|peer| &peer.peer_devices).map(|device| device.peer_disk_state).min()
+            }
         };
-        let unknown = if self.answered.contains(host.name.as_str()) { "Down" } else { "DUnknown" };
+        let unknown = if host.has_answered { "Down" } else { "DUnknown" };
         Member {
-            node: host.name.clone(),
+            node: host.name.to_owned(),
             has_disk: host.has_disk,
             disk: disk.map_or_else(|| unknown.to_owned(), |disk| disk.to_string()),
-            current: leader.is_some_and(|leader| self.is_current(leader, host)),
+            current: self.health.is_current(host.name),
             // The leader's file may be from before the replica was added.
-            lag: self.lag(leader.filter(|leader| self.peer(leader, host).is_some()).unwrap_or(host), host),
+            lag: lag_of(
+                self.health.leader.filter(|leader| leader.peer(host).is_some()).unwrap_or(host),
+                host,
+            ),
         }
     }
 
-    fn pairs(&self) -> impl Iterator<Item = (&'r Host, &'r Host)> {
-        self.hosts
-            .iter()
-            .flat_map(|one| self.hosts.iter().filter(|other| other.id != one.id).map(|other| (*one, *other)))
+    fn pairs(&self) -> impl Iterator<Item = (Node<'r>, Node<'r>)> {
+        self.hosts().flat_map(|one| {
+            self.hosts().filter(move |other| other.id != one.id).map(move |other| (one, other))
+        })
     }
 
     fn links(&self) -> Vec<Link> {
         // Two clients need no connection.
-        let is_configured = |one: &Host, other: &Host| {
+        let is_configured = |one: &Node<'r>, other: &Node<'r>| {
             self.reports
                 .iter()
                 .all(|report| own(report) != one.name || report.hosts.iter().any(|host| host.id == other.id))
@@ -405,31 +288,32 @@ impl<'r> Evidence<'r> {
         pairs
             .filter_map(|(one, other)| {
                 Some(Link {
-                    nodes: [one.name.clone(), other.name.clone()],
-                    connected: self.is_linked(one, other)?,
+                    nodes: [one.name, other.name].map(str::to_owned),
+                    connected: one.is_linked(other)?,
                 })
             })
             .collect()
     }
 
     /// As the leader knows them, or else any node.
-    fn scrubs(&self, leader: Option<&Host>) -> Vec<Summary> {
+    fn scrubs(&self) -> Vec<Summary> {
         let has_scrubs = |state: &ResourceStatus| state.devices.iter().any(|device| device.scrub.is_some());
-        let nodes = self.running().filter(|(_, state)| has_scrubs(state));
+        let nodes = self.health.running().filter(|(_, state)| has_scrubs(state));
         let Some((host, state)) =
-            nodes.max_by_key(|(host, _)| leader.is_some_and(|leader| leader.id == host.id))
+            nodes.max_by_key(|(host, _)| self.health.leader.is_some_and(|leader| leader.id == host.id))
         else {
             return Vec::new();
         };
         let devices = state.devices.iter();
         devices
-            .filter_map(|device| Some(Summary::on(&host.name, state, device, device.scrub.as_ref()?)))
+            .filter_map(|device| Some(Summary::on(host.name, state, device, device.scrub.as_ref()?)))
             .collect()
     }
 
     fn resyncs(&self) -> Vec<Resync> {
-        let of = |(from, to): (&Host, &Host)| {
-            let devices = |one, other| self.peer(one, other).into_iter().flat_map(|peer| &peer.peer_devices);
+        let of = |(from, to): (Node<'r>, Node<'r>)| {
+            let devices =
+                |one: Node<'r>, other| one.peer(other).into_iter().flat_map(|peer| &peer.peer_devices);
             let target = devices(to, from).find(|one| one.replication_state == ReplicationState::SyncTarget);
             let device = target.or_else(|| {
                 devices(from, to).find(|one| one.replication_state == ReplicationState::SyncSource)
@@ -437,26 +321,9 @@ impl<'r> Evidence<'r> {
             let (done, all) = done_of_all(device).unwrap_or_default();
             let (percent, seconds_left) =
                 ((done * 100).checked_div(all).unwrap_or(0), ms_left(device).map(|ms| ms / 1000));
-            Some(Resync { from: from.name.clone(), to: to.name.clone(), percent, seconds_left })
+            Some(Resync { from: from.name.to_owned(), to: to.name.to_owned(), percent, seconds_left })
         };
         self.pairs().filter_map(of).collect()
-    }
-}
-
-fn can_serve(state: &ResourceStatus) -> bool {
-    let is_deposed = state.obstacles.rosters.values().any(|roster| roster.deposed)
-        || state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"));
-    state.devices.iter().all(|device| device.quorum) && !state.suspended() && !is_deposed
-}
-
-/// Only replicas vote. Diskless nodes break a tie.
-fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
-    let count = |hosts: &[&Host], has_disk| hosts.iter().filter(|host| host.has_disk == has_disk).count();
-    let (replicas, of) = (count(left, true), count(all, true));
-    match quorum {
-        "majority" => replicas * 2 > of || replicas * 2 == of && count(left, false) * 2 > count(all, false),
-        "all" => replicas == of,
-        number => number.parse().is_ok_and(|needed: usize| replicas >= needed),
     }
 }
 
@@ -464,41 +331,36 @@ impl Volume {
     /// `answered` are the nodes whose reports were asked for and have arrived.
     pub fn of(reports: &[&Resource], answered: &BTreeSet<&str>) -> Option<Self> {
         let name = reports.first()?.name.clone();
-        let hosts: BTreeMap<&str, &Host> =
-            reports.iter().flat_map(|report| &report.hosts).map(|host| (&*host.name, host)).collect();
-        let evidence = Evidence { reports, answered, hosts: hosts.into_values().collect() };
-        let (leader, links) = (evidence.leader(), evidence.links());
-        let current = leader.map_or_default(|leader| evidence.current(leader));
-        let members: Vec<Member> = evidence.hosts.iter().map(|host| evidence.member(host, leader)).collect();
+        let evidence = Evidence::new(reports, answered);
+        let (health, links) = (&evidence.health, evidence.links());
+        let members: Vec<Member> = evidence.hosts().map(|host| evidence.member(host)).collect();
+        let current =
+            Vec::from_iter(members.iter().filter(|member| member.current).map(|member| &member.node));
         let copies = members.iter().filter(|member| member.has_disk && member.lag.is_none()).count();
         let trails =
             members.iter().any(|member| member.lag.is_some() && member.disk != DiskState::UpToDate.as_str());
-        let primaries: Vec<&Host> =
-            evidence.hosts.iter().copied().filter(|host| evidence.is_primary(host)).collect();
-        let has_own_data =
-            |(host, state): &(&Host, &ResourceStatus)| can_serve(state) && evidence.current_copies(host) > 0;
-        let usable = || evidence.running().filter(has_own_data);
+        let primaries = Vec::from_iter(evidence.hosts().filter(|host| evidence.is_primary(*host)));
+        let usable = || health.running().filter(|(host, _)| health.can_serve(*host));
         // With the guarantee, a Primary that does not answer cannot write unless it reaches the one that does.
         let owner = usable().find(|(_, state)| state.role == Role::Primary && state.is_guaranteed());
-        let serves = |host: &&Host| match evidence.state(&host.name) {
-            Some(state) => has_own_data(&(host, state)),
-            None => owner.is_none_or(|(owner, _)| evidence.reaches(owner, host)),
-        };
-        let serving: Vec<&Host> = primaries.iter().copied().filter(serves).collect();
-        let refuses = |state: &ResourceStatus, host: &Host| {
-            state.obstacles.unrelated.iter().any(|id| i64::from(*id) == i64::from(host.id))
+        let serving = Vec::from_iter(primaries.iter().copied().filter(|host| match host.state {
+            Some(_) => health.can_serve(*host),
+            None => owner.is_none_or(|(owner, _)| owner.reaches(*host)),
+        }));
+        let refuses = |state: &ResourceStatus, host: Node<'_>| {
+            state.obstacles.unrelated.iter().any(|id| host.has_id(*id))
         };
         let rivals = evidence.rivals();
         let is_split = rivals.is_some()
             || usable().any(|(_, state)| usable().any(|(other, _)| refuses(state, other)))
-            || evidence.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))
-            || serving.iter().any(|one| serving.iter().any(|other| !evidence.reaches(one, other)));
-        let abstains = evidence
+            || health.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))
+            || serving.iter().any(|one| serving.iter().any(|other| !one.reaches(*other)));
+        let abstains = health
             .running()
             .any(|(_, state)| state.obstacles.rosters.values().any(|roster| !roster.abstaining.is_empty()));
-        let state = match leader {
+        let state = match health.leader {
             _ if is_split => State::SplitBrain,
-            None if evidence.running().next().is_none() => State::Down,
+            None if health.running().next().is_none() => State::Down,
             None => State::Unavailable,
             Some(_) if reports.iter().any(|report| report.is_half_written) => State::Unavailable,
             Some(_) if serving.is_empty() && !primaries.is_empty() => State::Unavailable,
@@ -519,7 +381,6 @@ impl Volume {
             }
             Some(_) => State::Ok,
         };
-        let is_needed = |lost: &&&Host| !leader.is_some_and(|leader| evidence.survives(leader, lost));
         let problems = reports.iter().flat_map(|report| {
             report
                 .problems
@@ -528,8 +389,8 @@ impl Volume {
         });
         let mut problems: Vec<NodeProblem> = problems.collect();
         problems.extend(rivals.map(|(holder, stray)| NodeProblem {
-            node: stray.name.clone(),
-            problem: problem::rival_site(&name, &holder.name),
+            node: stray.name.to_owned(),
+            problem: problem::rival_site(&name, holder.name),
         }));
         // A node that was down has missed the later attempts.
         let backups = reports.iter().filter_map(|report| Some((own(report), report.backup.as_ref()?)));
@@ -540,21 +401,21 @@ impl Volume {
         }));
         problems.extend(backup.and_then(|(node, backup)| {
             let found = backup.disk_damage.as_ref()?;
-            let problem = schedules::damaged_disk(&name, found, evidence.running().map(|(_, state)| state))?;
+            let problem = schedules::damaged_disk(&name, found, health.running().map(|(_, state)| state))?;
             // The name of the reporting node would blame a good disk.
             Some(NodeProblem { node: found.nodes.first().map_or(node, String::as_str).to_owned(), problem })
         }));
         // A new replica gets them at the end of its resync.
-        let settled = reports.iter().filter(|report| current.iter().any(|host| host.name == own(report)));
+        let settled = reports.iter().filter(|report| current.iter().any(|node| *node == own(report)));
         let differing = schedules::difference(
             &name,
             settled.filter_map(|report| Some((own(report), report.schedules.as_ref()?))),
         );
         // They differ for a while during a change of members. Between two running nodes, they may be why a link is down.
-        let is_running = |node: &String| evidence.state(node).is_some();
+        let is_running = |node: &String| health.member(node).is_some_and(|host| host.state.is_some());
         let are_apart = links.iter().any(|link| !link.connected && link.nodes.iter().all(is_running));
         let omits = |report: &&Resource| {
-            evidence.hosts.iter().any(|host| report.hosts.iter().all(|known| known.id != host.id))
+            evidence.hosts().any(|host| report.hosts.iter().all(|known| known.id != host.id))
         };
         let is_unfinished = problems.iter().any(|one| one.problem.short == INTERRUPTED);
         let has_old_members = !is_unfinished && reports.iter().filter(|one| one.state.is_some()).any(omits);
@@ -565,7 +426,7 @@ impl Volume {
         let differing = differing.into_iter().chain(files::difference(&name, checksums));
         problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
         problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
-        let sizes = evidence.running().map(|(_, state)| {
+        let sizes = health.running().map(|(_, state)| {
             state.devices.iter().filter_map(|device| device.statistics).map(|one| one.size * 1024).sum()
         });
         Some(Self {
@@ -575,14 +436,18 @@ impl Volume {
                 State::Unavailable | State::SplitBrain | State::Down => Health::Critical,
             },
             size: sizes.max().filter(|size| *size > 0),
-            in_use_on: primaries.iter().map(|host| host.name.clone()).collect(),
-            current_copies: leader.map_or(0, |leader| evidence.current_copies(leader)),
-            since: leader.and_then(|leader| evidence.since(leader)),
-            guaranteed: evidence.is_guaranteed(leader),
-            cannot_lose: evidence.hosts.iter().filter(is_needed).map(|host| host.name.clone()).collect(),
+            in_use_on: primaries.iter().map(|host| host.name.to_owned()).collect(),
+            current_copies: health.current_copies(),
+            since: evidence.since(),
+            guaranteed: evidence.is_guaranteed(),
+            cannot_lose: evidence
+                .hosts()
+                .filter(|host| !health.survives(host.name))
+                .map(|host| host.name.to_owned())
+                .collect(),
             members,
             resyncs: evidence.resyncs(),
-            scrubs: evidence.scrubs(leader),
+            scrubs: evidence.scrubs(),
             backup: backup.map(|(_, backup)| backup.clone()),
             name,
             state,
@@ -613,7 +478,7 @@ impl Volume {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use palisade_control::{DeviceStatus, PeerDeviceStatus};
+    use palisade_control::{ConnectionState, DeviceStatus, PeerDeviceStatus};
 
     const NAMES: [&str; 3] = ["alice", "bob", "charlie"];
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Error, anyhow};
 use palisade_control::RosterRecord;
+use palisade_plan::health::can_continue;
 use palisade_roster::{NodeId, NodeMask, Roster};
 use palisade_ui::Errors;
 use serde::{Deserialize, Serialize};
@@ -102,9 +103,7 @@ fn could_elect(reports: &[&Evidence]) -> bool {
     let voters: Vec<(NodeId, Roster)> = reports.iter().filter_map(voter).collect();
     let votes: NodeMask = voters.iter().map(|(id, _)| *id).collect();
     voters.iter().map(|(_, roster)| *roster).reduce(Roster::newer).is_some_and(|newest| {
-        voters.iter().all(|(_, roster)| roster.lineage == newest.lineage)
-            && newest.is_quorum(votes, None)
-            && !newest.holders.and(votes).is_empty()
+        voters.iter().all(|(_, roster)| roster.lineage == newest.lineage) && can_continue(newest, votes, None)
     })
 }
 

@@ -20,7 +20,7 @@ use crate::backup::image::Image;
 
 /// At each end of the volume.
 pub const MARKER_BYTES: u64 = 1 << 20;
-const MARKER: &[u8] = b"Palisade: this volume is half-restored; see 'palisade explain'.\n";
+pub const MARKER: &[u8] = b"Palisade: this volume is half-restored; see 'palisade explain'.\n";
 
 /// The unit of reading. The first pass keeps one flag for each, which is 1 MiB of memory per TiB.
 const CHUNK_BYTES: u64 = 1 << 20;

@@ -69,6 +69,15 @@ pub fn plan(wanted: &Definition, observed: &Observed, extras: Extras) -> Result<
     if planner.refusals.is_empty() { Ok(planner.plan) } else { Err(Refusals(planner.refusals)) }
 }
 
+/// The plug-in names them `STORAGE.vm-ID-…` and `STORAGE.base-ID-…`, and its temporary copies `STORAGE.tmp-HASH-…`.
+fn is_proxmox_disk(name: &str) -> bool {
+    let is_disk = |rest: &str| match rest.splitn(3, '-').collect::<Vec<_>>()[..] {
+        ["vm" | "base" | "tmp", id, _] => u64::from_str_radix(id, 16).is_ok(),
+        _ => false,
+    };
+    name.match_indices('.').any(|(at, _)| is_disk(&name[at + 1..]))
+}
+
 struct Planner<'d> {
     /// The volume that is being planned.
     name: &'d str,
@@ -174,6 +183,9 @@ impl Planner<'_> {
     fn delete(&mut self, found: &Found) {
         if let Some(attachment) = &found.attachment {
             return self.note(&format!("left alone: {attachment}"));
+        }
+        if is_proxmox_disk(self.name) {
+            return self.note("left alone: it is a disk of Proxmox VE");
         }
         self.remove_service(found);
         if let (Some(node), None, Extras::Remove) = (found.users.first(), &found.service, self.extras) {

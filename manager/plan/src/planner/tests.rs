@@ -147,3 +147,13 @@ fn replicas_beyond_the_policy_are_named() {
         assert_eq!(notes.iter().any(|note| note.contains("volume remove-replica db")), expected, "{notes:?}");
     }
 }
+
+#[test]
+fn the_disks_of_proxmox_ve_are_never_pruned() {
+    let found = Resource::Volume(Box::default());
+    let names =
+        ["fast.vm-100-disk-0", "a.b.base-7-disk-1", "fast.tmp-0a1b-2c", "vm-100-disk-0", "my.vm-of-kim"];
+    let observed = names.into_iter().map(|name| (name.to_owned(), found.clone())).collect();
+    let pruned = ["my.vm-of-kim", "vm-100-disk-0"].map(|name| format!("- {name}: volume with all its data"));
+    assert_eq!(lines("version = 1", &observed, Extras::Remove), pruned);
+}

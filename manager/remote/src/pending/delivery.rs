@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use palisade_node::action::{Action, Pending};
+use palisade_node::action::{Action, Pending, Update};
 use palisade_node::backup::settings::Settings;
 use palisade_node::backup::{self, State};
 use palisade_node::message::Task;
 use palisade_node::pending::Task as Step;
+use palisade_node::tool::POLL_INTERVAL;
+use palisade_node::wipe::Remainder;
+use palisade_os::Deadline;
 use palisade_ui::{Errors, notice};
 
 use super::listing::collect;
 use super::save;
 use crate::nodes::{Node, Nodes};
+use crate::wipe;
 
 /// Applies a recorded change on those of its nodes that are among `nodes`. The others get it later.
 pub fn apply(nodes: &Nodes, change: &mut Pending) -> Result<()> {
@@ -42,7 +46,7 @@ pub fn deliver(nodes: &Nodes) -> Errors {
         if due.is_empty() && !change.is_out_of_step {
             continue;
         }
-        // The copy that made this disk needless may have been lost since.
+        // A node with release 0.3.0 would not check that the other copies still exist.
         if let Action::Update(update) = &mut change.action {
             update.keeps_disk |= update.members.iter().any(|member| !nodes.has(member));
         }
@@ -81,10 +85,20 @@ fn apply_on(nodes: &Nodes, change: &mut Pending, is_chosen: impl Fn(&str) -> boo
     if update.as_ref().is_some_and(|update| update.needs_certificates) && !targets.sessions.is_empty() {
         reasons.ok(crate::certificates::run(nodes, stays));
     }
-    let task = Task::Pending(Step::Apply(Box::new(with_secrets(nodes, change))));
     // A node that leaves goes last, when no other counts on it any more.
     for is_staying in [true, false] {
         let group = targets.only(|node| stays(node) == is_staying && reasons.is_empty());
+        if group.sessions.is_empty() {
+            continue;
+        }
+        let remainder = match &change.action {
+            Action::Update(update) if !is_staying && !update.keeps_disk => {
+                remainder_after(nodes, change, update)
+            }
+            Action::DeleteDisk(stale) => remainder_of(nodes, change, &stale.volume),
+            _ => None,
+        };
+        let task = Task::Pending(Step::Apply(Box::new(Pending { remainder, ..with_secrets(nodes, change) })));
         for (node, answer) in group.results::<Option<String>>(&task) {
             match answer {
                 Ok(remark) => {
@@ -100,6 +114,25 @@ fn apply_on(nodes: &Nodes, change: &mut Pending, is_chosen: impl Fn(&str) -> boo
         }
     }
     reasons
+}
+
+/// The volume without the node that leaves it. That node decides only once, so the engines get time to adopt their new files.
+fn remainder_after(nodes: &Nodes, change: &Pending, update: &Update) -> Option<Remainder> {
+    let (name, deadline) = (&update.volume, Deadline::after(wipe::SETTLE_TIMEOUT));
+    loop {
+        let reports = wipe::reports(nodes, name, change)?;
+        let (_, lagging) = reports.copies(|node| update.members.contains(node));
+        if lagging.iter().all(|node| !nodes.has(node)) || deadline.is_over() {
+            return Some(Remainder { reports, snapshots: Vec::new() });
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
+}
+
+fn remainder_of(nodes: &Nodes, change: &Pending, name: &str) -> Option<Remainder> {
+    let reports = wipe::reports(nodes, name, change)?;
+    let snapshots = wipe::snapshots(&nodes.only(|node| reports.states.contains_key(node)), name);
+    Some(Remainder { reports, snapshots })
 }
 
 /// The change as it is sent. Backup settings come from a replica that has them, if one is up.

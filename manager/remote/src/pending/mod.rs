@@ -57,11 +57,13 @@ pub fn store_instead(
         }
     }
     change.recorded_on.insert(home.name.clone());
+    change.participants = &(&change.nodes | &nodes.names()) | &change.recorded_on;
     let recorded = Change {
         id: change.id.clone(),
         volume: change.action.volume().map(str::to_owned),
         nodes: change.nodes.clone(),
-        participants: &(&change.nodes | &nodes.names()) | &change.recorded_on,
+        participants: change.participants.clone(),
+        forgotten: BTreeSet::new(),
         errors: BTreeMap::new(),
         body: serde_json::to_value(Pending {
             action: change.action.without_backup_secrets(),
@@ -107,6 +109,14 @@ pub fn withdraw(nodes: &Nodes, change: &mut Pending, node: &str) -> Result<()> {
     }
     nodes.chosen::<()>(|name| name == node, &Task::Pending(Step::Skip(change.id.clone())))?;
     change.nodes.remove(node);
+    save(nodes, std::slice::from_ref(change))
+}
+
+/// Stops trying to reach a node with a change, but keeps that for its return.
+pub fn forget(nodes: &Nodes, change: &mut Pending, node: &str) -> Result<()> {
+    nodes.claim(None, &Parties { others: change.recorded_on.clone(), ..Parties::default() })?;
+    change.errors.remove(node);
+    change.forgotten.insert(node.to_owned());
     save(nodes, std::slice::from_ref(change))
 }
 

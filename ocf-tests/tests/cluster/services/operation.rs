@@ -315,7 +315,7 @@ fn a_guest_on_the_vhost_socket_moves_without_a_restart() {
         &lab,
         "alice",
         &format!(
-            "palisade service delete vm --delete-volume vm && ! test -e {users} && ssh bob test -e {users}"
+            "palisade service delete vm --delete-volume vm && ! test -e {users} && ssh bob test -e {users}.old"
         ),
     );
 }

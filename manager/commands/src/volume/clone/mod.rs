@@ -14,7 +14,7 @@ use palisade_plan::units::Delay;
 use palisade_remote::enrol::Parties;
 use palisade_remote::nodes::{Absent, Nodes};
 use palisade_remote::view::{View, find_layout, lock_holder};
-use palisade_remote::{catalog, dry_run};
+use palisade_remote::{catalog, dry_run, wipe};
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::layout::{Layout, check_name, check_volume_name};
 use palisade_volume::config::network::Network;
@@ -120,6 +120,7 @@ pub fn run(args: &Args) -> Result<()> {
             .record(new, &facts)?;
     let size = origin.bytes.next_multiple_of(new_volume::BLOCK_BYTES);
     if matches!(earlier, Earlier::Unfinished { .. }) {
+        wipe::check_resumable(&nodes, new)?;
         dry_run::stop(|| [format!("{new}: the interrupted clone would be completed")])?;
     }
     let layout = match earlier {
@@ -154,7 +155,7 @@ fn discard(nodes: &Nodes, layout: &Layout) -> Result<()> {
     check_unused(nodes, name)?;
     nodes.claim(Some(name), &Parties::of_volume(layout))?;
     notice(&format!("{name}: starting the interrupted operation again"));
-    nodes.each::<()>(|_| Some(Task::Remove { name: name.clone(), data: true })).map(drop)
+    wipe::Removal::decide(nodes, name).execute(nodes)
 }
 
 fn create(

@@ -53,6 +53,9 @@ impl Plan {
         seed: Seeding<'_>,
     ) -> Result<bool> {
         let (name, user) = (&args.name, args.user());
+        if !self.is_new && self.is_unused() {
+            palisade_remote::wipe::check_resumable(nodes, name)?;
+        }
         let mut text = args.platform.apply(name, args.text(&self.layout)?)?;
         if let Some(comment) = comment {
             text = text.replacen('\n', &format!("\n{comment}\n"), 1);
@@ -159,7 +162,7 @@ fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
 /// Undoes the creation. A node that cannot do that keeps its intent record, from which the same command resumes.
 /// With the `text` of a volume that never had data, a node that was lost deletes it when it returns.
 fn roll_back(nodes: &Nodes, name: &str, text: Option<&str>, data: bool) {
-    let results = nodes.results::<()>(&Task::Remove { name: name.to_owned(), data });
+    let results = nodes.results::<()>(&Task::Remove { name: name.to_owned(), data, seen: None });
     let failed = Vec::from_iter(results.into_iter().filter_map(|(node, result)| Some((node, result.err()?))));
     // Then the others have forgotten the volume, and no later command could delete it there.
     let are_lost =

@@ -8,11 +8,13 @@
 //! | --- | --- |
 //! | [`plan`] | the checks, and what the new node gets; changes nothing |
 //! | [`containers`] | keeps a container engine from deleting a volume that the old node has protected |
+//! | [`copies`] | keeps a current replica in the volume while the others lack their copies |
 //! | [`progress`] | waits for the resyncs |
 //! | [`snapshots`] | copies the snapshots before the new node joins |
 //! | [`votes`] | whether the volume has quorum after a node has joined, and keeps it when a running node leaves |
 
 mod containers;
+mod copies;
 mod plan;
 mod progress;
 mod snapshots;
@@ -146,6 +148,7 @@ pub fn complete(plans: &[Plan]) -> Result<()> {
             joins().filter(|_| is_cancelled).fold(why, |why, (view, join)| roll_back(view, join, why))
         })?;
     }
+    copies::wait_resyncs(plans)?;
     Errors::try_collect(plans.iter().map(finish)).map(drop)
 }
 
@@ -194,6 +197,7 @@ fn finish(plan: &Plan) -> Result<()> {
         }
         keeps_disk |= !view.has_equal_copy(host)?;
         votes::wait_dispensable(&view, view.current_replica(&[host])?, host)?;
+        keeps_disk |= !view.layout.is_replica(host) || !copies::is_spare(&view, host, plan.force)?;
         if !is_up {
             edits.extend(plan::new_secret(&view, host)?);
         }
@@ -216,7 +220,9 @@ fn finish(plan: &Plan) -> Result<()> {
         // While only some nodes have dropped it, it could lead the others and end up as the only current copy.
         if is_up && view.layout.is_replica(host) {
             view.nodes.get(host)?.request::<()>(&Task::Down { name: name.clone() })?;
-            view.again()?.current_replica(&[host])?;
+            let stopped = view.again()?;
+            stopped.current_replica(&[host])?;
+            update.generations = Some(stopped.generations());
         }
         notice(&if view.nodes.has(host) {
             format!("{host}: removing {name}")
@@ -281,10 +287,11 @@ fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
             if may_have_writes || view.state(host).is_some_and(is_in_use) && is_still_used()? {
                 bail!("{host} is in use, or may have the newest data");
             }
+            copies::check_undoable(&view, host)?;
             let update = view.update(vec![Edit::RemoveMember(host.clone())])?;
             view.change(&format!("remove {host} from {name}"), update, Some(host))?;
         }
-        view.nodes.get(host)?.request::<()>(&Task::Remove { name: name.to_owned(), data: false })
+        view.nodes.get(host)?.request::<()>(&Task::undo(name))
     };
     let is_cancelled = attempt::is_cancelled();
     let last = match join.can_roll_back.then(undo) {

@@ -25,7 +25,7 @@ use palisade_volume::config::edit::{self, Edit};
 use palisade_volume::config::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
 use palisade_volume::config::network::Network;
 
-use super::votes;
+use super::{copies, votes};
 use crate::volume::snapshot::last_copy;
 use crate::volume::{all_connected, delete, placement};
 
@@ -164,6 +164,16 @@ impl Plan {
         self.join.as_ref().is_some_and(|join| join.snapshots != Snapshots::Omitted)
     }
 
+    /// Whether a generated volume gets its third node.
+    fn turns_quorum_on(&self) -> bool {
+        let is_third = |join: &Join| join.nodes_before == 2 && !join.is_async && join.ousts.is_none();
+        self.join.as_ref().is_some_and(is_third)
+            && self.leaver.is_none()
+            && !self.is_swap
+            && !self.view.uses_quorum()
+            && edit::is_generated(&self.view.text)
+    }
+
     fn check_result(&self, request: &Request, leaver: Option<&str>) -> Result<()> {
         let (view, name, mut reasons) = (&self.view, self.view.name(), Errors::default());
         let site = view.layout.main_site();
@@ -238,6 +248,9 @@ impl Plan {
                     "only one copy of '{name}' would remain; add another replica first, or use --force"
                 ));
             }
+        }
+        if let Some(join) = local.filter(|_| hosts.len() == 3 && self.turns_quorum_on()) {
+            reasons.ok(check_quorum_possible(view, join.has_disk.then_some(join.host.as_str())));
         }
         let mut remote = &view.layout.hosts() - &site.hosts();
         remote.retain(|host| Some(host.as_str()) != leaver);
@@ -457,10 +470,11 @@ impl Join {
             }
             _ => {
                 view.current_replica(&[host])?;
+                copies::check_undoable(view, host)?;
                 notice(&format!(
                     "{name}: the configuration has changed since the command was interrupted; starting over"
                 ));
-                view.nodes.get(host)?.request::<()>(&Task::Remove { name, data: false })?;
+                view.nodes.get(host)?.request::<()>(&Task::undo(&name))?;
                 *view = view.again()?;
                 return Ok(None);
             }
@@ -662,6 +676,22 @@ pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
     Ok(Some(Edit::set("net", "shared-secret", quoted(&palisade_os::random_hex()?))))
 }
 
+/// Fails if turning quorum on would stop the volume: a node that has just arrived does not break a tie. `added` is a replica
+/// that will be connected by then.
+fn check_quorum_possible(view: &View, added: Option<&str>) -> Result<()> {
+    let site = view.layout.main_site();
+    let replicas: BTreeSet<&str> = site.replicas().map(|member| member.host.as_str()).chain(added).collect();
+    let is_missing = |host: &&str| Some(*host) != added && !view.is_seen(host) && view.state(host).is_none();
+    let missing = Vec::from_iter(replicas.iter().copied().filter(is_missing));
+    ensure!(
+        missing.len() * 2 < replicas.len(),
+        "with a third node '{}' uses quorum, and would have none without {}; first bring back or replace what is missing",
+        view.name(),
+        listed(missing)
+    );
+    Ok(())
+}
+
 /// The edits that give a volume the quorum that `volume create` and `service create` choose for its new number of nodes.
 pub(super) fn quorum_edits(view: &View, plan: &Plan, leaver: Option<&str>) -> Result<Vec<Edit>> {
     let (name, count) = (view.name(), view.layout.main_site().members.len());
@@ -672,19 +702,10 @@ pub(super) fn quorum_edits(view: &View, plan: &Plan, leaver: Option<&str>) -> Re
     {
         return handover::for_two_nodes(name, &view.text);
     }
-    let has_grown =
-        plan.join.as_ref().is_some_and(|join| join.nodes_before == 2) && plan.leaver.is_none() && count == 3;
-    if !has_grown || plan.is_swap || view.uses_quorum() || !edit::is_generated(&view.text) {
+    if count != 3 || !plan.turns_quorum_on() {
         return Ok(Vec::new());
     }
-    // Quorum would stop the volume: a node that has just arrived does not break a tie.
-    if let Some(member) = view.layout.members.iter().find(|member| !view.is_seen(&member.host)) {
-        notice(&format!(
-            "{name}: quorum stays off while {} is not connected; afterwards run 'palisade volume set {name} quorum=majority on-no-quorum=io-error'",
-            member.host
-        ));
-        return Ok(Vec::new());
-    }
+    check_quorum_possible(view, None)?;
     let mut edits = vec![Edit::set("options", "quorum", "majority")];
     if !edit::has_option(name, &view.text, "on-no-quorum") {
         edits.push(Edit::set("options", "on-no-quorum", "io-error"));

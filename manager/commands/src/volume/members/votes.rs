@@ -11,6 +11,7 @@ use palisade_control::ResourceStatus;
 use palisade_node::state::is_connected;
 use palisade_node::tool::POLL_INTERVAL;
 use palisade_os::Deadline;
+use palisade_plan::health::can_continue;
 use palisade_remote::nodes::state;
 use palisade_remote::view::{View, is_cut_off};
 use palisade_roster::{NodeId, NodeMask, Roster};
@@ -99,7 +100,7 @@ fn rosters(state: &ResourceStatus) -> impl Iterator<Item = Roster> {
 
 /// An undecided roster may still give way to the one before it.
 fn can_go_on(roster: Roster, votes: NodeMask) -> bool {
-    roster.decided && roster.is_quorum(votes, None) && !roster.holders.and(votes).is_empty()
+    roster.decided && can_continue(roster, votes, None)
 }
 
 /// The members that no engine is connected to.

@@ -33,10 +33,10 @@ use palisade_node::restore::transfer::{Position, Step};
 use palisade_node::state::{is_open, is_up_to_date, volume_bytes};
 use palisade_os::human;
 use palisade_remote::attempt::{self, Meter};
-use palisade_remote::dry_run;
 use palisade_remote::nodes::{Node, state};
 use palisade_remote::operation::Holder;
 use palisade_remote::view::{View, find_layout};
+use palisade_remote::{dry_run, wipe};
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::network::Network;
 use palisade_volume::guard::restore::{Kind, Restore};
@@ -169,6 +169,7 @@ pub fn in_place(
             "the restore was interrupted, and '{name}' has been available since; check its data, and repeat the command if you need to"
         );
     }
+    wipe::check_resumable(&view.nodes, name)?;
     view.check_no_intent()?;
     view.check_may_change()?;
     view.current_replica(&[])?;

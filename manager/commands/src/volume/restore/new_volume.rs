@@ -46,6 +46,7 @@ pub fn run(
         other.restore.as_ref().map_or(Ok(()), |begun| Err(begun.refusal()))?;
         bail!("{node}: resource '{new}' already exists; choose another name");
     }
+    palisade_remote::wipe::check_resumable(nodes, new)?;
     let is_created = facts.iter().all(|(_, facts)| facts.volume.is_some() && facts.unfinished.is_none());
     let filling = || {
         format!(
