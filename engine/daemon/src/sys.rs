@@ -157,6 +157,30 @@ pub fn discard(fd: BorrowedFd<'_>, pos: u64, len: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// The parameters of the first target in the table of a device of the device mapper, as `dmsetup table` prints them.
+///
+/// # Errors
+/// There is no such device, or the process lacks `CAP_SYS_ADMIN`.
+pub fn mapper_parameters(name: &str) -> io::Result<String> {
+    const DM_TABLE_STATUS: libc::Ioctl = libc::_IOWR::<[u8; HEADER]>(0xfd, 12);
+    const DM_STATUS_TABLE_FLAG: u32 = 1 << 4;
+    // The sizes of `struct dm_ioctl` and `struct dm_target_spec`.
+    const HEADER: usize = 312;
+    const TARGET: usize = 40;
+    let mut buf = [0_u8; 4096];
+    // The major version, `data_size`, `data_start` and `flags`.
+    for (at, value) in [(0, 4), (12, buf.len() as u32), (16, HEADER as u32), (28, DM_STATUS_TABLE_FLAG)] {
+        buf[at..at + 4].copy_from_slice(&value.to_ne_bytes());
+    }
+    buf[48..175].iter_mut().zip(name.bytes()).for_each(|(to, byte)| *to = byte);
+    let control = std::fs::File::open("/dev/mapper/control")?;
+    // SAFETY: the kernel accesses at most `data_size` bytes, which is the size of the buffer.
+    nix::Error::result(unsafe { libc::ioctl(control.as_raw_fd(), DM_TABLE_STATUS, buf.as_mut_ptr()) })?;
+    let text =
+        std::ffi::CStr::from_bytes_until_nul(&buf[HEADER + TARGET..]).ok().filter(|text| !text.is_empty());
+    Ok(text.ok_or(io::ErrorKind::InvalidData)?.to_string_lossy().into_owned())
+}
+
 /// Writes all bytes at a position; with `dsync` they are stable then.
 ///
 /// # Errors

@@ -141,27 +141,53 @@ impl Blocks {
 
     /// Makes a range read as zeroes, and gives its space back where that is wanted and possible.
     pub fn zero(&self, range: Range<u64>, unmap: bool) -> io::Result<()> {
-        if let (true, Unmap::Discard { granularity, offset }) = (unmap && self.may_discard(), self.unmap) {
-            return self.discard(range, granularity.into(), offset.into());
+        let fd = self.file.as_fd();
+        match self.unmap {
+            Unmap::Zeroes { .. } if unmap => {
+                let body = inner(&range, self.block, 0);
+                self.release(range, body, |body| {
+                    sys::punch_hole(fd, body.start, body.end - body.start).is_ok()
+                })
+            }
+            Unmap::Discard { granularity, offset } if unmap && self.may_discard() => {
+                let body = inner(&range, granularity.into(), (offset % granularity).into());
+                self.release(range, body, |body| {
+                    sys::discard(fd, body.start, body.end - body.start).is_ok() && self.reads_as_zeroes(body)
+                })
+            }
+            _ => self.overwrite(range),
         }
+    }
+
+    /// Has the disk give back `body`, and clears the rest of the range. `unmap` returns whether the body reads as zeroes then.
+    ///
+    /// A disk that refuses has not failed: a logical volume does so from its first thick snapshot on, on all replicas at
+    /// once. The other replicas may have zeroes by now, so the body is cleared instead.
+    fn release(
+        &self,
+        range: Range<u64>,
+        body: Range<u64>,
+        unmap: impl FnOnce(&Range<u64>) -> bool,
+    ) -> io::Result<()> {
+        if body.is_empty() || !unmap(&body) {
+            return self.clear(range);
+        }
+        self.clear(range.start..body.start)?;
+        self.clear(body.end..range.end)
+    }
+
+    /// Zeroes a range, and keeps or allocates its space.
+    fn overwrite(&self, range: Range<u64>) -> io::Result<()> {
         let body = inner(&range, self.block, 0);
         if body.is_empty() {
             return self.write_zeroes(range);
         }
         self.write_zeroes(range.start..body.start)?;
         self.write_zeroes(body.end..range.end)?;
-        let (pos, len) = (body.start, body.end - body.start);
-        let fd = self.file.as_fd();
-        let unsupported =
-            |e: &io::Error| matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::ENODEV));
-        if unmap && matches!(self.unmap, Unmap::Zeroes { .. }) {
-            match sys::punch_hole(fd, pos, len) {
-                Err(e) if unsupported(&e) => {}
-                result => return result,
+        match sys::zero_range(self.file.as_fd(), body.start, body.end - body.start) {
+            Err(e) if matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::ENODEV)) => {
+                self.write_zeroes(body)
             }
-        }
-        match sys::zero_range(fd, pos, len) {
-            Err(e) if unsupported(&e) => self.write_zeroes(body),
             result => result,
         }
     }
@@ -170,50 +196,40 @@ impl Blocks {
         self.discard_zeroes.load(Ordering::Relaxed) && !self.discard_leaves_data.load(Ordering::Relaxed)
     }
 
-    /// Discards whole units and clears what is left at both ends.
-    fn discard(&self, range: Range<u64>, unit: u64, offset: u64) -> io::Result<()> {
-        let body = inner(&range, unit, offset % unit);
-        if body.is_empty() {
-            return self.clear(range);
-        }
-        self.clear(range.start..body.start)?;
-        self.clear(body.end..range.end)?;
-        sys::discard(self.file.as_fd(), body.start, body.end - body.start)?;
-        if self.reads_as_zeroes(&body)? { Ok(()) } else { self.zero(body, false) }
-    }
-
-    /// Whether a discarded range does. A look at both ends costs little and finds disks that return what was there, or
+    /// Whether a discarded range does. Checking both ends costs little and finds disks that return what was there, or
     /// noise.
-    fn reads_as_zeroes(&self, body: &Range<u64>) -> io::Result<bool> {
+    fn reads_as_zeroes(&self, body: &Range<u64>) -> bool {
         for at in [body.start, body.end - self.block] {
-            if !self.is_zero(at..at + self.block)? {
+            if !self.is_zero(at..at + self.block) {
                 tracing::warn!(
                     "the backing device does not return zeroes after a discard; writing zeroes from now \
                      on to keep the replicas identical"
                 );
                 self.discard_leaves_data.store(true, Ordering::Relaxed);
-                return Ok(false);
+                return false;
             }
         }
-        Ok(true)
+        true
     }
 
-    /// Writes zeroes only where something else is: reading allocates nothing on a thin volume.
+    /// Writes zeroes only where something else is: reading allocates nothing on a thin volume, and copies nothing to a
+    /// snapshot.
     fn clear(&self, range: Range<u64>) -> io::Result<()> {
         for piece in pieces(range) {
-            if !self.is_zero(piece.clone())? {
+            if !self.is_zero(piece.clone()) {
                 self.write_zeroes(piece)?;
             }
         }
         Ok(())
     }
 
-    fn is_zero(&self, range: Range<u64>) -> io::Result<bool> {
+    /// False for a range that cannot be read, which a write may repair.
+    fn is_zero(&self, range: Range<u64>) -> bool {
         let whole = self.around(range.clone());
-        let buf = self.read(whole.start, (whole.end - whole.start) as usize)?;
+        let Ok(buf) = self.read(whole.start, (whole.end - whole.start) as usize) else { return false };
         let from = (range.start - whole.start) as usize;
         let part = buf.get(from..from + (range.end - range.start) as usize).unwrap_or_default();
-        Ok(part.iter().fold(0, |all, byte| all | byte) == 0)
+        part.iter().fold(0, |all, byte| all | byte) == 0
     }
 
     fn write_zeroes(&self, range: Range<u64>) -> io::Result<()> {
@@ -286,9 +302,28 @@ pub mod tests {
     fn no_option_makes_a_disk_discard_that_leaves_data() {
         let (_file, blocks) = blocks(4096, 3 * 4096);
         assert!(blocks.may_discard());
-        assert!(!blocks.reads_as_zeroes(&(4096..8192)).unwrap());
+        assert!(!blocks.reads_as_zeroes(&(4096..8192)));
         blocks.discard_zeroes.store(true, Ordering::Relaxed);
         assert!(!blocks.may_discard());
+    }
+
+    /// A file refuses the discard of a block device, as the origin of a thick snapshot does.
+    #[test]
+    fn a_refused_discard_zeroes_the_range_and_writes_only_where_data_is() {
+        use std::os::unix::fs::MetadataExt;
+        const BYTES: u64 = 8 * PIECE;
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        file.set_len(BYTES).unwrap();
+        for at in [0, 3 * PIECE, BYTES - 4096] {
+            file.write_all_at(&[9; 4096], at).unwrap();
+        }
+        let unmap = Unmap::Discard { granularity: 65536, offset: 0 };
+        Blocks::new(Arc::clone(&file), 512, unmap, BufferPool::new(1 << 20))
+            .zero(512..BYTES - 512, true)
+            .unwrap();
+        let all = content(&file, BYTES as usize);
+        assert!(all == [vec![9; 512], vec![0; BYTES as usize - 1024], vec![9; 512]].concat());
+        assert!(file.metadata().unwrap().blocks() * 512 < BYTES / 2);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// Smallest unit that a file system gives back, bytes.
 const FILE_BLOCK: u32 = 4096;
-/// Layers of stacked devices that are searched for dm-crypt.
+/// Layers of stacked devices that are searched.
 const STACK_MAX: u32 = 8;
 
 /// An open device or file.
@@ -186,8 +186,11 @@ impl Device {
         let granularity = limit("discard_granularity").max(self.logical);
         if limit("write_zeroes_max_bytes") > 0 {
             Unmap::Zeroes { granularity }
-        } else if is_encrypted(&base, STACK_MAX) {
+        } else if has_layer(&base, STACK_MAX, is_encrypted) {
             // What was discarded reads as decrypted zeroes: noise that differs from node to node.
+            Unmap::Never
+        } else if has_layer(&base, STACK_MAX, may_skip_zeroing) {
+            // A discarded chunk reads as zeroes only until the next write to it, and then has another volume's old data.
             Unmap::Never
         } else {
             Unmap::Discard { granularity, offset: number_in(&[base.join("discard_alignment")]) }
@@ -206,13 +209,39 @@ fn number_in(paths: &[PathBuf]) -> u32 {
     paths.iter().find_map(number).map_or(0, |n| n.try_into().unwrap_or(u32::MAX))
 }
 
-/// Whether dm-crypt is part of a device.
-fn is_encrypted(base: &Path, depth: u32) -> bool {
-    if std::fs::read_to_string(base.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with("CRYPT-")) {
-        return true;
-    }
+/// Whether a device, or any below it, is of a kind. Both take directories of sysfs.
+fn has_layer(base: &Path, depth: u32, is_of_kind: fn(&Path) -> bool) -> bool {
     let below = std::fs::read_dir(base.join("slaves")).or_else(|_| std::fs::read_dir(base.join("../slaves")));
-    depth > 0 && below.into_iter().flatten().flatten().any(|entry| is_encrypted(&entry.path(), depth - 1))
+    let mut below = below.into_iter().flatten().flatten();
+    is_of_kind(base) || depth > 0 && below.any(|entry| has_layer(&entry.path(), depth - 1, is_of_kind))
+}
+
+/// The `name` or the `uuid` of a device of the device mapper; empty for other devices.
+fn mapper_attribute(base: &Path, attribute: &str) -> String {
+    std::fs::read_to_string(base.join("dm").join(attribute)).unwrap_or_default().trim_end().to_owned()
+}
+
+fn is_encrypted(base: &Path) -> bool {
+    mapper_attribute(base, "uuid").starts_with("CRYPT-")
+}
+
+/// Whether it is a thin pool of LVM that is not known to zero the chunks that it hands out. Logs that.
+fn may_skip_zeroing(base: &Path) -> bool {
+    if !mapper_attribute(base, "uuid").ends_with("-tpool") {
+        return false;
+    }
+    let name = mapper_attribute(base, "name");
+    match sys::mapper_parameters(&name) {
+        Ok(parameters) if !parameters.contains("skip_block_zeroing") => return false,
+        Ok(_) => tracing::warn!(
+            "thin pool {name} does not zero new blocks, so discards are off; run 'lvchange --zero y' on it, and attach the \
+             disk again"
+        ),
+        Err(e) => tracing::warn!(
+            "cannot find out whether thin pool {name} zeroes new blocks, so discards are off: {e}"
+        ),
+    }
+    true
 }
 
 #[cfg(test)]
