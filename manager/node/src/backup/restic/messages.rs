@@ -21,6 +21,20 @@ const LOST: [&str; 7] = [
     "input/output error",
     "SSH_FX_FAILURE",
 ];
+/// How restic since 0.17, and before that each of its backends, reports a file that does not exist.
+const NOT_FOUND: [&str; 11] = [
+    "repository does not exist",
+    "config: no such file or directory",
+    "file does not exist",
+    "<config/> does not exist",
+    "specified key does not exist",
+    "specified bucket does not exist",
+    "StatusCode=404",
+    "Error 404",
+    ": 404: ",
+    "Object Not Found",
+    "BlobNotFound",
+];
 /// The storage has refused a change.
 const REFUSED: [&str; 6] = [
     "no space left",
@@ -86,10 +100,13 @@ pub fn has_lost_data(stderr: &str) -> bool {
     )
 }
 
+/// Whether the storage has answered that there is no repository. restic asks whether there is one after any error, and its
+/// `init` then overwrites a repository that it may write but not read.
 pub fn is_missing(stderr: &str) -> bool {
-    ["Is there a repository at the following location", "bucket does not exist"]
-        .iter()
-        .any(|text| stderr.contains(text))
+    let mut lines = stderr.lines().filter(|line| has_any(line, &["Fatal: ", "exit_error"]));
+    lines.any(|line| {
+        has_any(line, &["unable to open config file", "bucket does not exist"]) && has_any(line, &NOT_FOUND)
+    })
 }
 
 pub fn is_locked(output: &Output) -> bool {
@@ -127,9 +144,35 @@ pub fn failure(repository: &Repository, stderr: &str) -> Error {
         () if text.contains("packet too long") => "; the login shell on that server must not print anything",
         () if text.contains("sftp session") && text.contains("timed out") => "; the server does not respond",
         () if text.contains("sftp session") => "; root has to log in there by ssh without a prompt",
-        () if is_missing(&text) => "; is the repository mounted and reachable?",
+        () if is_missing(&text) || text.contains("Is there a repository") => {
+            "; is the repository mounted and reachable?"
+        }
         () => "",
     };
     let reason = if reasons.is_empty() { "restic was killed".to_owned() } else { reasons.join("; ") };
     anyhow!("{}: {reason}{hint}", repository.location)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repository_that_cannot_be_read_is_not_missing() {
+        for (cause, is_absent) in [
+            ("Stat: The specified key does not exist.", true),
+            ("<config/> does not exist", true),
+            ("stat /srv/backups/config: no such file or directory", true),
+            ("Lstat: file does not exist", true),
+            ("Stat: Access Denied.", false),
+            ("Stat: The AWS Access Key Id you provided does not exist in our records.", false),
+            ("unexpected HTTP response (403): 403 Forbidden", false),
+            ("stat /srv/backups/config: input/output error", false),
+        ] {
+            let stderr = format!(
+                "Fatal: unable to open config file: {cause}\nIs there a repository at the following location?\ns3:host/b\n"
+            );
+            assert_eq!(is_missing(&stderr), is_absent, "{cause}");
+        }
+    }
 }
