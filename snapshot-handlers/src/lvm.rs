@@ -1,6 +1,6 @@
 //! Which LVM snapshots are this program's, and how the administrator's options for `lvcreate` apply to a new one.
 
-use palisade_storage::lvm::{LogicalVolume, NewSnapshot, SnapshotSize};
+use palisade_storage::lvm::{LogicalVolume, NewSnapshot};
 
 use crate::group::{Snapshot, Tags};
 use crate::store::Location;
@@ -55,7 +55,7 @@ pub fn new_snapshot(
     NewSnapshot {
         origin: format!("{}/{}", origin.group, origin.name),
         name: name.to_owned(),
-        size: size_kib.filter(|_| !origin.is_thin && !gives_size(tail)).map(SnapshotSize::Kib),
+        size_kib: size_kib.filter(|_| !origin.is_thin && !gives_size(tail)),
         tags: tags.to_vec(),
         options: if origin.is_thin { without_sizes(tail) } else { tail.to_vec() },
     }

@@ -23,7 +23,7 @@ pub fn space(directory: &Path) -> Result<Space> {
     file::create_dirs(directory)?;
     let found = nix::sys::statvfs::statvfs(directory).map_err(|e| failed("stat", directory)(e.into()))?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-    Ok(Space { free: bytes(found.blocks_available()), total: bytes(found.blocks()), metadata_percent: None })
+    Ok(Space { free: bytes(found.blocks_available()), total: bytes(found.blocks()), ..Space::default() })
 }
 
 /// The size of a file; `None` if it does not exist.

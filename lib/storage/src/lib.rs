@@ -19,7 +19,7 @@ pub mod zfs;
 pub use error::{Result, StorageError};
 
 /// The space of a pool, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
     /// Available for new volumes.
     pub free: u64,
@@ -27,4 +27,6 @@ pub struct Space {
     pub total: u64,
     /// How full the metadata of an LVM thin pool is. The pool fails when either part is full.
     pub metadata_percent: Option<u8>,
+    /// It is an LVM thin pool that hands out chunks with their old data (`--zero n`).
+    pub skips_zeroing: bool,
 }

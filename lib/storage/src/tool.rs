@@ -9,9 +9,15 @@ use crate::{Result, StorageError};
 /// Timeout of one command, unless the caller's deadline comes first.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// `lvs` prints about 450 bytes for each volume.
+const OUTPUT_BYTES_MAX: usize = 256 << 20;
+
 /// A non-zero exit code is not an error here.
 pub fn run(program: &str, args: &[&str], timeout: Duration) -> Result<Output> {
-    let output = child::Command::new(program, args).envs([("LVM_SUPPRESS_FD_WARNINGS", "1")]).run(timeout);
+    let output = child::Command::new(program, args)
+        .envs([("LVM_SUPPRESS_FD_WARNINGS", "1")])
+        .output_bytes_max(OUTPUT_BYTES_MAX)
+        .run(timeout);
     let command = format!("{program} {}", args.join(" "));
     match &output {
         Ok(output) => tracing::debug!("{command}: exit code {} {}", output.code, output.stderr_line()),

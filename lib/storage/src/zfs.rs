@@ -54,8 +54,22 @@ impl Zfs {
         dataset: Option<&str>,
         properties: [&str; N],
     ) -> Result<Vec<[String; N]>> {
+        self.list("snapshot", dataset, properties)
+    }
+
+    /// These properties of each volume directly below a dataset.
+    pub fn volumes<const N: usize>(&self, dataset: &str, properties: [&str; N]) -> Result<Vec<[String; N]>> {
+        self.list("volume", Some(dataset), properties)
+    }
+
+    fn list<const N: usize>(
+        &self,
+        kind: &str,
+        dataset: Option<&str>,
+        properties: [&str; N],
+    ) -> Result<Vec<[String; N]>> {
         let properties = properties.join(",");
-        let mut args = vec!["list", "-Hp", "-t", "snapshot", "-o", &properties];
+        let mut args = vec!["list", "-Hp", "-t", kind, "-o", &properties];
         args.extend(dataset.into_iter().flat_map(|dataset| ["-d", "1", dataset]));
         let row = |line: &str| {
             let mut values = line.splitn(N, '\t');
@@ -85,7 +99,7 @@ impl Zfs {
     /// The space of a dataset.
     pub fn space(&self, dataset: &str) -> Result<Space> {
         let [free, used] = self.numbers(dataset, ["available", "used"])?;
-        Ok(Space { free, total: free.saturating_add(used), metadata_percent: None })
+        Ok(Space { free, total: free.saturating_add(used), ..Space::default() })
     }
 
     /// Sets a property.
@@ -95,9 +109,7 @@ impl Zfs {
 
     /// Whether a volume directly below a dataset has no reserved space.
     pub fn has_sparse_volume(&self, dataset: &str) -> Result<bool> {
-        let reserved =
-            self.lines(&["list", "-Hp", "-t", "volume", "-d", "1", "-o", "refreservation", dataset])?;
-        Ok(reserved.iter().any(|bytes| matches!(&**bytes, "0" | "none")))
+        Ok(self.volumes(dataset, ["refreservation"])?.iter().any(|[bytes]| matches!(&**bytes, "0" | "none")))
     }
 
     /// Creates a volume that has the property from the start. Call [`wait_for_device`] before opening it.

@@ -159,8 +159,8 @@ impl Session {
             Task::ChangedFiles { name, volume, sectors } => {
                 serde_json::to_value(split_brain::files(&name, volume, &sectors)?)
             }
-            Task::CopyDisks { name, label, changes } => {
-                serde_json::to_value(split_brain::copy(&name, &label, changes, &mut self.snapshots)?)
+            Task::CopyDisks { name, label, .. } => {
+                serde_json::to_value(split_brain::copy(&name, &label, &mut self.snapshots)?)
             }
             Task::DiscardMyData { name, peer } => {
                 self.discards.insert((name.clone(), peer.clone()));

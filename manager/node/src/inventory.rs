@@ -248,13 +248,20 @@ fn plan_disk(
         };
         wanted.like.iter().find_map(gives).cloned().ok_or(why)
     })?;
-    let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
+    let (space, is_zeroed) = (pool.space()?, pool.is_zeroed()?);
+    ensure!(!space.skips_zeroing, storage::skips_zeroing(&pool.to_string()));
     ensure!(!pool.is_read_only(), "pool {pool} is on a read-only file system");
     let disk = Disk { pool, name: name.to_owned() };
     disk.check_name()?;
     let users = users(config, &disk.path());
     let is_taken = disk.exists()? || users.iter().any(|user| *user != name);
-    Ok(PlannedDisk { disk, free, is_zeroed, is_taken, user: users.first().map(ToString::to_string) })
+    Ok(PlannedDisk {
+        disk,
+        free: space.free,
+        is_zeroed,
+        is_taken,
+        user: users.first().map(ToString::to_string),
+    })
 }
 
 /// The addresses to which no TCP connection can be opened, each with the error.

@@ -297,7 +297,7 @@ pub enum Task {
         name: String,
         /// What the names of the copies end with.
         label: String,
-        /// Bytes that will be overwritten.
+        /// Bytes that will be overwritten. Only release 0.3 needs this, for the size of a thick snapshot.
         changes: u64,
     },
     /// Connects to a peer with `--discard-my-data`, which the end of the session cancels. Answer: `()`.
@@ -533,6 +533,9 @@ pub struct DiskSpace {
     pub bytes: u64,
     /// Bytes of the volume.
     pub volume_bytes: u64,
+    /// Why the disk cannot grow, whatever space there is.
+    #[serde(default)]
+    pub growth_obstacle: Option<String>,
     /// Bytes that a thin disk occupies.
     #[serde(default)]
     pub allocated: Option<u64>,

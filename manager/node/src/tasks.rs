@@ -233,6 +233,7 @@ pub fn disk_space(name: &str) -> Result<DiskSpace> {
         is_zeroed: disk.pool.is_zeroed()?,
         bytes: disk.bytes()?.unwrap_or(0),
         allocated: disk.allocated()?,
+        growth_obstacle: disk.growth_obstacle()?,
         volume_bytes: statistics.map_or(0, |statistics| statistics.size * 1024),
     })
 }
@@ -256,11 +257,10 @@ pub fn resume(name: &str) -> Result<()> {
 /// Fails if anything has the name of the snapshot, or if a resource is configured to use it as a disk.
 fn check_snapshot(name: &str, label: &str) -> Result<()> {
     let disk = own_disk(name)?;
-    disk.pool.check_has_snapshots()?;
     let snapshot = disk.snapshot_of(label);
     if snapshot.exists()? || !inventory::users(config::configuration()?.as_ref(), &snapshot.path()).is_empty()
     {
         bail!("{} already exists; choose another label", snapshot.path().display());
     }
-    Ok(())
+    disk.check_snapshot()
 }

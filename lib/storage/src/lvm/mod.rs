@@ -24,15 +24,6 @@ pub struct Lvm {
     deadline: Deadline,
 }
 
-/// The copy-on-write space of a thick snapshot.
-#[derive(Debug, Clone, Copy)]
-pub enum SnapshotSize {
-    /// In KiB.
-    Kib(u64),
-    /// Relative to the size of the origin.
-    Percent(u32),
-}
-
 /// A snapshot to be created.
 #[derive(Debug, Default)]
 pub struct NewSnapshot {
@@ -40,8 +31,8 @@ pub struct NewSnapshot {
     pub origin: String,
     /// Its name in the same group.
     pub name: String,
-    /// With a size, the snapshot is thick even if its origin is thin.
-    pub size: Option<SnapshotSize>,
+    /// The copy-on-write space. With it, the snapshot is thick even if its origin is thin.
+    pub size_kib: Option<u64>,
     /// It has these from the start.
     pub tags: Vec<String>,
     /// Further options of `lvcreate`.
@@ -52,10 +43,7 @@ impl NewSnapshot {
     /// The arguments of `lvcreate`.
     pub fn args(&self) -> Vec<String> {
         let mut args: Vec<String> = ["-s", "-y", "-n", &self.name].map(str::to_owned).into();
-        args.extend(self.size.into_iter().flat_map(|size| match size {
-            SnapshotSize::Kib(kib) => ["-L".to_owned(), format!("{kib}k")],
-            SnapshotSize::Percent(percent) => ["-l".to_owned(), format!("{percent}%ORIGIN")],
-        }));
+        args.extend(self.size_kib.into_iter().flat_map(|kib| ["-L".to_owned(), format!("{kib}k")]));
         args.extend(self.tags.iter().flat_map(|tag| ["--addtag".to_owned(), tag.clone()]));
         args.extend(self.options.iter().chain([&self.origin]).cloned());
         args
@@ -114,28 +102,21 @@ impl Lvm {
         let pool = thin_pool.map_or_else(|| group.to_owned(), |thin| format!("{group}/{thin}"));
         let number = |text: &str| text.parse::<f64>().ok();
         let space = if thin_pool.is_some() {
-            let rows = self.rows("lvs", ["lv_size", "data_percent", "metadata_percent"], &[&pool])?;
-            rows.first().and_then(|[total, used, metadata]| {
+            let rows =
+                self.rows("lvs", ["lv_size", "data_percent", "metadata_percent", "lv_attr"], &[&pool])?;
+            rows.first().and_then(|[total, used, metadata, attributes]| {
                 let total = number(total)?;
                 let free = total * (100.0 - number(used)?) / 100.0;
                 let metadata_percent = number(metadata).map(|percent| percent as u8);
-                Some(Space { free: free as u64, total: total as u64, metadata_percent })
+                let skips_zeroing = attributes.as_bytes().get(7) != Some(&b'z');
+                Some(Space { free: free as u64, total: total as u64, metadata_percent, skips_zeroing })
             })
         } else {
             self.rows("vgs", ["vg_free", "vg_size"], &[&pool])?.first().and_then(|[free, total]| {
-                Some(Space {
-                    free: number(free)? as u64,
-                    total: number(total)? as u64,
-                    metadata_percent: None,
-                })
+                Some(Space { free: number(free)? as u64, total: number(total)? as u64, ..Space::default() })
             })
         };
         space.ok_or(StorageError::PoolNotFound(pool))
-    }
-
-    /// Whether a thin pool zeroes blocks before it hands them out.
-    pub fn zeroes_blocks(&self, volume: &str) -> Result<bool> {
-        Ok(self.rows("lvs", ["zero"], &[volume])?.first().is_some_and(|[zero]| zero == "zero"))
     }
 
     /// The group, name and thin pool of the volume at a path, even if it is inactive.
@@ -166,13 +147,11 @@ impl Lvm {
         self.rows("lvs", ["lv_name", "lv_time"], &[group])
     }
 
-    /// The name of a thick snapshot of a volume that is open, if there is one.
-    pub fn open_thick_snapshot(&self, group: &str, name: &str) -> Result<Option<String>> {
-        let rows = self.rows("lvs", ["lv_name", "origin", "pool_lv", "lv_device_open"], &[group])?;
-        let row = rows
-            .into_iter()
-            .find(|[_, origin, pool, open]| origin == name && pool.is_empty() && open == "open");
-        Ok(row.map(|[snapshot, ..]| snapshot))
+    /// The thick snapshots of a volume. They keep it from growing while it is active, and are removed with it.
+    pub fn thick_snapshots(&self, group: &str, name: &str) -> Result<Vec<LogicalVolume>> {
+        let mut volumes = self.volumes()?;
+        volumes.retain(|one| one.group == group && one.origin == name && !one.is_thin);
+        Ok(volumes)
     }
 
     /// Creates a volume that has the tag from the start. Old signatures on a thick one are wiped.

@@ -1,5 +1,7 @@
 //! Parses the JSON reports of `lvs`, `vgs` and `pvs`.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::{Result, StorageError};
@@ -69,6 +71,8 @@ pub struct LogicalVolume {
     pub extent_kib: u64,
     /// Free space of the volume group in KiB.
     pub group_free_kib: u64,
+    /// A program or a mount has it open.
+    pub is_open: bool,
     /// It is a snapshot that has overflowed.
     pub is_invalid: bool,
     /// It is a snapshot that is being merged into its origin.
@@ -76,9 +80,11 @@ pub struct LogicalVolume {
 }
 
 impl LogicalVolume {
-    /// Parses a report of `lvs` that has the fields of this type.
+    /// Parses a report of `lvs` that has the fields of this type. Returns each volume once.
     pub fn parse_all(report: &str) -> Result<Vec<Self>> {
-        let rows = rows("lvs", report, VOLUME_FIELDS)?;
+        let (mut rows, mut seen) = (rows("lvs", report, VOLUME_FIELDS)?, BTreeSet::new());
+        // `segtype` makes lvs print a row for each segment of a volume.
+        rows.retain(|[group, name, ..]| seen.insert((group.clone(), name.clone())));
         // The first four are never empty.
         match VOLUME_FIELDS
             .iter()
@@ -109,6 +115,7 @@ impl LogicalVolume {
             device: major.parse().ok().zip(minor.parse().ok()),
             extent_kib: kib(&extent),
             group_free_kib: kib(&free),
+            is_open: attribute(5) == Some(&b'o'),
             // Fifth character of lv_attr: I is an invalid snapshot, S an invalid suspended one.
             is_invalid: invalid == "snapshot invalid" || matches!(attribute(4), Some(b'I' | b'S')),
             is_merging: merging == "merging" || matches!(attribute(0), Some(b'S')),
@@ -138,6 +145,16 @@ mod tests {
         let report = r#"{"report": [{"lv": [{"vg_name":"vg0", "lv_name":"a", "lv_attr":"-wi-a-----", "lv_size":"4096"}]}]}"#;
         assert_eq!(rows("lvs", report, ["lv_name", "pool_lv"]).unwrap(), [["a", ""]]);
         assert_eq!(LogicalVolume::parse_all(report).unwrap()[0].kib, 4);
+    }
+
+    #[test]
+    fn a_volume_of_several_segments_counts_once() {
+        let row = |group| {
+            format!(r#"{{"vg_name":"{group}", "lv_name":"a", "lv_attr":"swi-a-s---", "lv_size":"4096"}}"#)
+        };
+        let report = format!(r#"{{"report": [{{"seg": [{}]}}]}}"#, ["vg0", "vg1", "vg0"].map(row).join(","));
+        let groups = LogicalVolume::parse_all(&report).unwrap().into_iter().map(|volume| volume.group);
+        assert_eq!(Vec::from_iter(groups), ["vg0", "vg1"]);
     }
 
     #[test]

@@ -101,6 +101,9 @@ pub fn run(args: &Args) -> Result<()> {
             human::size(first_space.volume_bytes)
         ));
     }
+    for (node, space) in spaces.iter().filter(|(_, space)| space.bytes < need) {
+        reasons.extend(space.growth_obstacle.as_ref().map(|obstacle| anyhow!("{node}: {obstacle}")));
+    }
     // The resync of the added space would copy the marked blocks too, in either direction.
     if let Some((node, peer)) = view.verify_difference() {
         reasons.push(anyhow!(

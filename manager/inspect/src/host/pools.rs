@@ -63,7 +63,19 @@ pub fn problems(pools: &[Usage], running: &[&ResourceStatus]) -> Vec<Problem> {
             .then(|| problem(Level::Weak, &format!("pool {name}"), "pool is almost full", text, remedy))
     };
     let used = pools.iter().filter(|pool| pool.thin && !pool.volumes.is_empty());
-    used.flat_map(|pool| [of(pool), metadata(pool)]).flatten().collect()
+    used.flat_map(|pool| [of(pool), metadata(pool), zeroing(pool)]).flatten().collect()
+}
+
+fn zeroing(pool: &Usage) -> Option<Problem> {
+    let text = format!(
+        "Thin pool {} does not zero new blocks. Old data can appear in unwritten parts of its volumes, and their replicas then \
+         differ. It gets no new disks and no restores.",
+        pool.name
+    );
+    let remedy = vec!["lvchange --zero y VG/POOL".to_owned()];
+    pool.skips_zeroing.then(|| {
+        problem(Level::Weak, &format!("pool {}", pool.name), "pool does not zero new blocks", text, remedy)
+    })
 }
 
 fn metadata(pool: &Usage) -> Option<Problem> {
@@ -178,6 +190,7 @@ mod tests {
                 free: free << 20,
                 thin,
                 metadata_percent: None,
+                skips_zeroing: false,
                 volumes: vec!["web".to_owned()],
             };
             problems(&[pool], &[&web]).pop().map(|problem| problem.level)
@@ -190,6 +203,13 @@ mod tests {
     }
 
     #[test]
+    fn a_thin_pool_must_zero_new_blocks() {
+        let json = r#"{"name": "fast", "size": 1000000000, "free": 1000000000, "thin": true, "skips-zeroing": true, "volumes": ["web"]}"#;
+        let found = problems(&[serde_json::from_str(json).unwrap()], &[]).pop().unwrap();
+        assert!(found.text.starts_with("Thin pool fast does not zero new blocks"));
+    }
+
+    #[test]
     fn an_empty_pool_can_run_out_of_metadata() {
         let found = |percent| {
             let (name, volumes) = ("fast".to_owned(), vec!["web".to_owned()]);
@@ -199,6 +219,7 @@ mod tests {
                 free: 1 << 40,
                 thin: true,
                 metadata_percent: Some(percent),
+                skips_zeroing: false,
                 volumes,
             };
             problems(&[pool], &[]).pop().map(|problem| problem.text)

@@ -90,6 +90,12 @@ impl Rules {
         Schedule { every: Interval(self.every_seconds), keep, keep_daily, keep_weekly, keep_monthly }
     }
 
+    /// How many it keeps at most. Every rule keeps the newest.
+    pub fn kept_max(&self) -> u64 {
+        let Retention { last, daily, weekly, monthly } = self.retention;
+        1 + [last, daily, weekly, monthly].iter().map(|count| u64::from(count.saturating_sub(1))).sum::<u64>()
+    }
+
     /// The number of the period that contains a time.
     pub fn period(&self, time_ms: u64) -> u64 {
         time_ms / 1000 / self.every_seconds.max(1)

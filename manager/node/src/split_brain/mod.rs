@@ -171,11 +171,11 @@ pub fn demote(name: &str) -> Result<()> {
 }
 
 /// Saves a copy of each disk, and adds it to `created`. Returns the commands that show what is in them.
-pub fn copy(name: &str, label: &str, changes: u64, created: &mut Vec<Disk>) -> Result<Vec<String>> {
+pub fn copy(name: &str, label: &str, created: &mut Vec<Disk>) -> Result<Vec<String>> {
     let mut commands = Vec::new();
     for disk in disks(&state(name)?) {
         let disk = disk?;
-        commands.push(disk.copy(label, changes, files::mount_options(&disk.path()).as_deref())?);
+        commands.push(disk.copy(label, files::mount_options(&disk.path()).as_deref())?);
         created.push(disk.snapshot_of(label));
     }
     Ok(commands)

@@ -2,8 +2,10 @@
 //!
 //! `palisade_storage` runs the tools. The names, tags, snapshot sizes and guards of `palisade volume` are here.
 
+mod dependents;
 pub mod pool_mounts;
 mod pools;
+mod reserve;
 pub mod seed;
 pub mod snapshots;
 
@@ -11,19 +13,17 @@ use std::fs::File;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_metadata::{Kind, Superblock, image};
 use palisade_os::deadline::{DURATION_MAX, Deadline};
-use palisade_os::{file, human};
-use palisade_storage::lvm::{Lvm, SnapshotSize};
+use palisade_os::file;
+use palisade_storage::lvm::Lvm;
 use palisade_storage::zfs::{self, Zfs};
 use palisade_storage::{Space, files};
 use serde::{Deserialize, Serialize};
 
 pub use pools::{Usage, all, choose, name_of, no_pool, usage};
-
-/// For what LVM notes about a snapshot.
-const SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
+pub use reserve::thick_snapshot_bytes;
 
 /// The LVM tag and the ZFS user property that hold the claim of a new disk.
 const CLAIM_TAG: &str = "palisade.volume";
@@ -39,6 +39,17 @@ const LVM_INFIXES: [&str; 17] = [
 /// The superblock of a disk with internal metadata.
 pub fn superblock(path: &Path) -> Option<Superblock> {
     Some(image::read_superblock(&File::open(path).ok()?, Kind::Internal, None).ok()?.0)
+}
+
+/// Why a thin pool that skips zeroing gets no new disk, and no restore.
+///
+/// An unallocated chunk reads as zeroes there, but the first write to it fills the rest with old data, which differs between
+/// the replicas. No comparison of blocks stays true.
+pub fn skips_zeroing(pool: &str) -> anyhow::Error {
+    anyhow!(
+        "thin pool {pool} does not zero new blocks, so old data would appear in the volume; run 'lvchange --zero y {pool}', \
+         which is safe while the pool is in use"
+    )
 }
 
 /// Each command has its own timeout, so there is no overall deadline.
@@ -117,7 +128,7 @@ impl Pool {
     pub fn is_zeroed(&self) -> Result<bool> {
         match self {
             Self::Lvm { thin: None, .. } => Ok(false),
-            Self::Lvm { thin: Some(_), .. } => Ok(lvm()?.zeroes_blocks(&self.to_string())?),
+            Self::Lvm { thin: Some(_), .. } => Ok(!self.space()?.skips_zeroing),
             Self::Zfs { .. } | Self::Files { .. } => Ok(true),
         }
     }
@@ -294,32 +305,17 @@ impl Disk {
         })
     }
 
-    /// Fails if a snapshot that would be removed with it is in use.
-    pub fn check_remove(&self) -> Result<()> {
-        match &self.pool {
-            Pool::Lvm { group, .. } => {
-                if let Some(snapshot) = lvm()?.open_thick_snapshot(group, &self.name)? {
-                    bail!("snapshot {group}/{snapshot} is in use");
-                }
-            }
-            Pool::Zfs { .. } if self.exists()? => {
-                let snapshots = zfs()?.snapshots(Some(&self.full_name()), ["name", "userrefs", "clones"])?;
-                for [snapshot, holds, clones] in snapshots {
-                    ensure!(holds == "0", "snapshot {snapshot} has a hold; see 'zfs holds {snapshot}'");
-                    ensure!(matches!(&*clones, "" | "-"), "snapshot {snapshot} has clones: {clones}");
-                }
-            }
-            Pool::Zfs { .. } | Pool::Files { .. } => {}
-        }
-        Ok(())
-    }
-
     /// Makes it larger, unless it is large enough.
     pub fn grow(&self, bytes: u64) -> Result<()> {
         let have = self.bytes()?.with_context(|| format!("{} does not exist", self.path().display()))?;
         match &self.pool {
             _ if have >= bytes => {}
-            Pool::Lvm { .. } => lvm()?.extend_to(&self.full_name(), bytes)?,
+            Pool::Lvm { .. } => {
+                if let Some(obstacle) = self.growth_obstacle()? {
+                    bail!(obstacle);
+                }
+                lvm()?.extend_to(&self.full_name(), bytes)?;
+            }
             Pool::Zfs { .. } => zfs()?.set(&self.full_name(), "volsize", &bytes.to_string())?,
             Pool::Files { .. } => files::create(&self.path(), bytes)?,
         }
@@ -346,10 +342,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Removes it with its data, if it is there.
+    /// Removes it with its data, if it is there. It never takes along a snapshot of the administrator's.
     pub fn remove(&self) -> Result<()> {
+        if !self.exists()? {
+            return Ok(());
+        }
+        self.check_only_own_snapshots()?;
         match &self.pool {
-            _ if !self.exists()? => {}
             Pool::Lvm { .. } => lvm()?.remove(&self.full_name())?,
             Pool::Zfs { .. } => zfs()?.destroy_recursively(&self.full_name())?,
             Pool::Files { .. } => file::remove(&self.path())?,
@@ -357,9 +356,9 @@ impl Disk {
         Ok(())
     }
 
-    /// Keeps its data as they are now, while that many bytes are overwritten; gives the command that shows them, for which
-    /// `mount` needs these options. Nobody may write meanwhile.
-    pub fn copy(&self, label: &str, changes: u64, options: Option<&str>) -> Result<String> {
+    /// Saves its current data in a snapshot or a file. Returns the command that shows it, for which `mount` needs these options.
+    /// No client may write meanwhile.
+    pub fn copy(&self, label: &str, options: Option<&str>) -> Result<String> {
         let show = |path: &str, more: &str| {
             options.map_or_else(
                 || format!("ls -lL {path}"),
@@ -368,9 +367,8 @@ impl Disk {
         };
         Ok(match &self.pool {
             Pool::Lvm { thin: None, .. } => {
-                let copy =
-                    self.snapshot_sized(label, None, SnapshotSize::Kib(self.snapshot_kib(changes)?))?;
-                show(&format!("/dev/{copy}"), "")
+                self.check_snapshot()?;
+                show(&format!("/dev/{}", self.snapshot(label, None)?), "")
             }
             // A snapshot in a thin pool is left out when its group is activated.
             Pool::Lvm { thin: Some(_), .. } => {
@@ -390,18 +388,6 @@ impl Disk {
                 show(&shlex::try_quote(&copy.to_string_lossy())?, ",loop")
             }
         })
-    }
-
-    /// The size of a thick snapshot that has to absorb `changes` bytes, rounded down to whole MiB. It gets the size of its
-    /// origin if space allows, because a full snapshot becomes invalid.
-    fn snapshot_kib(&self, changes: u64) -> Result<u64> {
-        let (free, needed) = (self.pool.space()?.free, changes + changes / 10 + SNAPSHOT_BYTES_MIN);
-        if free < needed {
-            let (free, needed) = (human::size(free), human::size(needed));
-            bail!("not enough space for a snapshot: {} has {free} free, {needed} needed", self.pool);
-        }
-        let whole = self.bytes()?.unwrap_or(0) + SNAPSHOT_BYTES_MIN;
-        Ok(whole.clamp(needed, free) >> 20 << 10)
     }
 }
 

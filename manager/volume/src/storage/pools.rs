@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Disk, Pool, lvm, zfs};
 
-const FILE: &str = "/etc/palisade/pools.toml";
+pub(super) const FILE: &str = "/etc/palisade/pools.toml";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// One table of the file.
@@ -19,18 +19,20 @@ struct Entry {
     thin_pool: Option<String>,
     zfs: Option<String>,
     directory: Option<PathBuf>,
+    #[serde(default)]
+    overcommit_snapshots: bool,
 }
 
 impl Entry {
     fn pool(self) -> Result<Pool> {
         match self {
-            Self { volume_group: Some(group), thin_pool: thin, zfs: None, directory: None } => {
+            Self { volume_group: Some(group), thin_pool: thin, zfs: None, directory: None, .. } => {
                 Ok(Pool::Lvm { group, thin })
             }
-            Self { zfs: Some(dataset), volume_group: None, thin_pool: None, directory: None } => {
+            Self { zfs: Some(dataset), volume_group: None, thin_pool: None, directory: None, .. } => {
                 Ok(Pool::Zfs { dataset })
             }
-            Self { directory: Some(directory), volume_group: None, thin_pool: None, zfs: None } => {
+            Self { directory: Some(directory), volume_group: None, thin_pool: None, zfs: None, .. } => {
                 if directory.is_absolute() {
                     Ok(Pool::Files { directory })
                 } else {
@@ -53,13 +55,25 @@ fn read(text: &str) -> Result<BTreeMap<String, Pool>> {
     entries.into_iter().map(named).collect()
 }
 
-fn configured() -> Result<BTreeMap<String, Pool>> {
+fn text() -> Result<String> {
     let path = Path::new(FILE);
-    if !path.exists() {
-        return Ok(BTreeMap::new());
+    if path.exists() {
+        palisade_conf::text::read_text(path, FILE_BYTES_MAX).context(FILE)
+    } else {
+        Ok(String::new())
     }
-    let text = palisade_conf::text::read_text(path, FILE_BYTES_MAX).context(FILE)?;
-    read(&text).context(FILE)
+}
+
+fn configured() -> Result<BTreeMap<String, Pool>> {
+    read(&text()?).context(FILE)
+}
+
+/// Whether the administrator accepts that snapshots fill this pool.
+pub(super) fn overcommits_snapshots(pool: &Pool) -> Result<bool> {
+    let entries: BTreeMap<String, Entry> = toml::from_str(&text()?).context(FILE)?;
+    Ok(entries
+        .into_values()
+        .any(|entry| entry.overcommit_snapshots && entry.pool().is_ok_and(|own| own == *pool)))
 }
 
 /// Thin pools, volume groups that have none, and ZFS pools.
@@ -110,6 +124,9 @@ pub struct Usage {
     pub thin: bool,
     /// How full the metadata of an LVM thin pool is.
     pub metadata_percent: Option<u8>,
+    /// It is an LVM thin pool that hands out chunks with their old data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_zeroing: bool,
     /// The resources that have a disk in it.
     pub volumes: Vec<String>,
 }
@@ -154,6 +171,7 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
             free: space.free,
             thin: pool.can_fill_up(),
             metadata_percent: space.metadata_percent,
+            skips_zeroing: space.skips_zeroing,
             volumes,
         })
     };

@@ -53,7 +53,7 @@ impl Disk {
                 lvm()?.create_snapshot(&NewSnapshot {
                     origin: origin.full_name(),
                     name: self.name.clone(),
-                    size: None,
+                    size_kib: None,
                     tags: vec![format!("{CLAIM_TAG}={claim}")],
                     // By default, a thin snapshot is not activated, now or at boot.
                     options: ["--setactivationskip=n", "--activate=y", "--permission=rw"]

@@ -9,31 +9,32 @@
 //! There is no catalogue that could disagree with the pool. Snapshots without a tag, as earlier releases created them, are
 //! found by their names.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, bail, ensure};
-use palisade_os::file::failed;
+use palisade_os::file::{self, failed};
 use palisade_os::{human, mounts};
 use palisade_storage::files;
-use palisade_storage::lvm::{LogicalVolume, NewSnapshot, SnapshotSize};
+use palisade_storage::lvm::{LogicalVolume, NewSnapshot};
 use serde::{Deserialize, Serialize};
 
-use super::{CLAIM_TAG, Disk, Pool, SNAPSHOT_BYTES_MIN, lvm, superblock, zfs};
+use super::{CLAIM_TAG, Disk, Pool, lvm, superblock, zfs};
 
-/// Part of a volume that may change before its thick snapshot overflows, in percent.
-const SNAPSHOT_PERCENT: u32 = 20;
+/// The unit in which a thick snapshot copies. LVM's default of 4 KiB makes large writes slow, and costs the kernel memory for each.
+const THICK_CHUNK: &str = "--chunksize=64k";
 
-const LVM_TAG: &str = "palisade.snapshot=";
-const ZFS_PROPERTY: &str = "palisade:snapshot";
-const FILE_ATTRIBUTE: &str = "user.palisade.snapshot";
+pub(super) const LVM_TAG: &str = "palisade.snapshot=";
+pub(super) const ZFS_PROPERTY: &str = "palisade:snapshot";
+pub(super) const FILE_ATTRIBUTE: &str = "user.palisade.snapshot";
 
 /// Marks the clones through which snapshots are read.
 const CLONE_PROPERTY: (&str, &str) = ("palisade:clone", "on");
 
 /// Marks the snapshots of the resync handlers, which `palisade snapshots resync` manages.
-const HANDLER_PROPERTY: &str = "palisade:tags";
+pub(super) const HANDLER_PROPERTY: &str = "palisade:tags";
+pub(super) const HANDLER_TAG: &str = "palisade-snapshot";
 
 /// What is stored with a snapshot. It is the same on all replicas, and so identifies the point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +85,7 @@ impl Tag {
     }
 
     /// Ignores the fields that a later release may append.
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let [volume, label, time_ms, bytes, schedule, ..] = text.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -131,32 +132,7 @@ impl Disk {
 
     /// Creates a snapshot, and returns its name.
     pub fn snapshot(&self, label: &str, tag: Option<&Tag>) -> Result<String> {
-        self.snapshot_sized(label, tag, SnapshotSize::Percent(SNAPSHOT_PERCENT))
-    }
-
-    /// `size` applies only to a thick logical volume.
-    pub(super) fn snapshot_sized(
-        &self,
-        label: &str,
-        tag: Option<&Tag>,
-        size: SnapshotSize,
-    ) -> Result<String> {
-        self.create_snapshot(label, tag, self.device_uuid(), size)
-    }
-
-    /// Fails if [`Self::snapshot_copy`] is impossible, or if a thin pool has less than `bytes` free.
-    pub fn check_snapshot_copy(&self, bytes: u64) -> Result<()> {
-        let pool = &self.pool;
-        pool.check_has_snapshots()?;
-        let (free, needed) =
-            (pool.space()?.free, if pool.is_thin() { bytes } else { self.full_snapshot_bytes()? });
-        ensure!(
-            free >= needed,
-            "not enough space: pool {pool} has {} free, {} needed",
-            human::size(free),
-            human::size(needed)
-        );
-        Ok(())
+        self.create_snapshot(label, tag, self.device_uuid())
     }
 
     /// Creates a snapshot of a disk that is yet to get metadata with `device_uuid`. It survives a full resync, and never exists
@@ -166,32 +142,19 @@ impl Disk {
             let (copy, text) = (self.snapshot_of(label).path(), tag.text(Some(device_uuid)));
             return Ok(files::reflink_with_attribute(&self.path(), &copy, FILE_ATTRIBUTE, &text)?);
         }
-        let size = SnapshotSize::Kib(self.full_snapshot_bytes()? >> 10);
-        self.create_snapshot(label, Some(tag), Some(device_uuid), size).map(drop)
+        self.create_snapshot(label, Some(tag), Some(device_uuid)).map(drop)
     }
 
-    /// The size of a thick snapshot that cannot overflow. LVM reduces it to what its tables need.
-    fn full_snapshot_bytes(&self) -> Result<u64> {
-        let bytes = self.bytes()?.unwrap_or(0);
-        Ok(bytes + bytes / 32 + SNAPSHOT_BYTES_MIN)
-    }
-
-    fn create_snapshot(
-        &self,
-        label: &str,
-        tag: Option<&Tag>,
-        device_uuid: Option<u64>,
-        size: SnapshotSize,
-    ) -> Result<String> {
+    fn create_snapshot(&self, label: &str, tag: Option<&Tag>, device_uuid: Option<u64>) -> Result<String> {
         let (snapshot, text) = (self.snapshot_of(label), tag.map(|tag| tag.text(device_uuid)));
         snapshot.check_name()?;
         match &self.pool {
             Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
                 origin: self.full_name(),
                 name: snapshot.name.clone(),
-                size: thin.is_none().then_some(size),
+                size_kib: if thin.is_none() { Some(self.thick_snapshot_bytes()? >> 10) } else { None },
                 tags: text.iter().map(|text| format!("{LVM_TAG}{text}")).collect(),
-                ..NewSnapshot::default()
+                options: Vec::from_iter(thin.is_none().then(|| THICK_CHUNK.to_owned())),
             })?,
             Pool::Zfs { .. } => {
                 let property = text.as_deref().map(|text| (ZFS_PROPERTY, text));
@@ -311,14 +274,32 @@ impl Disk {
             }
             Pool::Lvm { .. } | Pool::Files { .. } => {}
         }
+        if let Some(mark) = self.udev_mark(label) {
+            mark.parent().map(file::create_dirs).transpose()?;
+            File::create(&mark).map_err(failed("create", &mark))?;
+        }
         Ok(reader.path())
+    }
+
+    /// The file by which `60-palisade.rules` recognises a loop device of a snapshot, so that the host neither activates a
+    /// guest's volume group in it nor finds it by the volume's UUID. It has to exist before the loop device does.
+    fn udev_mark(&self, label: &str) -> Option<PathBuf> {
+        let backing = fs::canonicalize(self.reader_of(label).path()).ok()?;
+        Some(palisade_control::runtime_dir().join("snapshots").join(backing.strip_prefix("/").ok()?))
+    }
+
+    fn remove_udev_mark(&self, label: &str) -> Result<()> {
+        Ok(self.udev_mark(label).map_or(Ok(()), |mark| file::remove(&mark))?)
     }
 
     /// Undoes [`Self::open_snapshot`], unless the snapshot is mounted or attached.
     pub fn close_snapshot(&self, label: &str) -> Result<()> {
+        if !self.snapshot_loops(label).is_empty() {
+            return Ok(());
+        }
+        self.remove_udev_mark(label)?;
         let reader = self.reader_of(label);
         match &self.pool {
-            _ if !self.snapshot_loops(label).is_empty() => {}
             // This fails while another program has it open. Leaving it active is harmless.
             Pool::Lvm { thin: Some(_), .. } => drop(lvm()?.activate(&reader.full_name(), false)),
             Pool::Zfs { .. } if self.has_clone(label)? => zfs()?.destroy(&reader.full_name())?,
@@ -344,7 +325,8 @@ impl Disk {
             && zfs.get(&clone, "origin")? == self.snapshot_of(label).full_name())
     }
 
-    /// Extends a thick snapshot, if needed, so that it stays valid while that many more bytes of the disk change.
+    /// Extends a thick snapshot, if needed, so that it stays valid while that many more bytes of the disk change. Only those
+    /// of the administrator or of releases up to 0.3 can be too small.
     pub fn reserve_in_snapshot(&self, label: &str, bytes: u64) -> Result<()> {
         let Pool::Lvm { group, .. } = &self.pool else { return Ok(()) };
         let (lvm, snapshot) = (lvm()?, self.snapshot_of(label));
@@ -367,12 +349,11 @@ impl Disk {
             bail!("{} is mounted at {}; unmount it first", found.name, at.display());
         }
         let snapshot = self.snapshot_of(&found.label);
+        self.remove_udev_mark(&found.label)?;
         match &self.pool {
             Pool::Lvm { group, .. } => {
                 // lvremove would delete them without asking.
-                let is_thick_child =
-                    |one: &LogicalVolume| one.group == *group && one.origin == snapshot.name && !one.is_thin;
-                if let Some(child) = lvm()?.volumes()?.into_iter().find(is_thick_child) {
+                if let Some(child) = lvm()?.thick_snapshots(group, &snapshot.name)?.first() {
                     bail!("{} has a snapshot of its own, {group}/{}", found.name, child.name);
                 }
                 snapshot.remove()

@@ -27,7 +27,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_control::{ResourceStatus, Role};
 use palisade_node::backup::catalog::Backup;
 use palisade_node::backup::repository::Repository;
-use palisade_node::message::{Facts, Task};
+use palisade_node::message::{DiskSpace, Facts, Task};
 use palisade_node::reader;
 use palisade_node::restore::transfer::{Position, Step};
 use palisade_node::state::{is_open, is_up_to_date, volume_bytes};
@@ -40,6 +40,7 @@ use palisade_remote::{dry_run, wipe};
 use palisade_ui::{Errors, notice, outln};
 use palisade_volume::config::network::Network;
 use palisade_volume::guard::restore::{Kind, Restore};
+use palisade_volume::storage::skips_zeroing;
 use rangemap::RangeSet;
 
 use crate::confirmed;
@@ -175,6 +176,7 @@ pub fn in_place(
     view.current_replica(&[])?;
     // Replicas that are apart may be in a split brain, and resolving it could undo the restore.
     all_connected(name, &view.replica_states())?;
+    check_pools(view)?;
     let record = request.record(name, &view.facts)?;
     let primary = release(view, &record)?;
     let source = choose(&|host| match &primary {
@@ -210,6 +212,17 @@ pub fn in_place(
         ));
     }
     Ok(damaged)
+}
+
+/// Fails if a replica is in a thin pool without zeroing, where writing a block changes the equal ones that were skipped.
+fn check_pools(view: &View) -> Result<()> {
+    // A disk that is in no pool has no answer.
+    let task = Task::PoolSpace { name: view.name().to_owned() };
+    let spaces = view.replicas().survey::<DiskSpace>(&task, &mut Errors::default());
+    let unsafe_pools = spaces.iter().filter(|(_, space)| space.allocated.is_some() && !space.is_zeroed);
+    let reasons: Errors =
+        unsafe_pools.map(|(node, space)| anyhow!("{node}: {}", skips_zeroing(&space.pool))).collect();
+    reasons.check()
 }
 
 pub fn abandon(request: &Request<'_>, view: &View) -> Result<()> {

@@ -22,9 +22,6 @@ use palisade_volume::storage::snapshots::{Snapshot, Tag};
 use super::survey;
 use crate::volume::compare;
 
-/// In a thin pool that does not zero new blocks, a write changes its neighbours, and a second pass corrects them.
-const PASSES_MAX: usize = 2;
-
 /// Of each chunk; `None` for one that cannot be read.
 type Digests = Vec<Option<Digest>>;
 
@@ -97,11 +94,9 @@ impl<'t> Target<'t> {
             source.name,
             human::size(bytes)
         ));
-        for _ in 0..PASSES_MAX {
-            if !chunks.is_empty() {
-                self.write(source, label, chunks)?;
-                chunks = differing(read()?);
-            }
+        if !chunks.is_empty() {
+            self.write(source, label, chunks)?;
+            chunks = differing(read()?);
         }
         if let Some(Range { start, .. }) = chunks.first() {
             bail!(

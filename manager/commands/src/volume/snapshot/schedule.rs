@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow};
+use palisade_node::message::{self, DiskSpace};
 use palisade_node::snapshot::schedule::{
     SCHEDULES, Schedule, damaged_records, failure_path, read, stamp_path,
 };
@@ -13,11 +14,12 @@ use palisade_node::snapshot::{self as local, Change, Task};
 use palisade_node::state::is_up_to_date;
 use palisade_node::{schedule, tool};
 use palisade_os::clock::unix_millis;
-use palisade_os::file;
+use palisade_os::{file, human};
 use palisade_remote::dry_run;
 use palisade_remote::operation::Holder;
 use palisade_remote::view::{View, report_pending};
 use palisade_ui::{Errors, outln};
+use palisade_volume::storage::thick_snapshot_bytes;
 
 use super::take::{self, take};
 use super::{publish, survey};
@@ -69,6 +71,30 @@ fn prune(schedule: &Schedule, view: &View) {
     reasons.warn();
 }
 
+/// Fails if a volume group cannot hold the thick snapshots that a schedule keeps, and the next one. The schedule would stop
+/// weeks later, with a full group.
+fn check_thick_pools(schedule: &Schedule, view: &View) -> Result<()> {
+    let (name, count) = (view.name(), schedule.rules.kept_max() + 1);
+    // A replica that cannot answer fails in `take`, with the reason.
+    let task = message::Task::PoolSpace { name: name.to_owned() };
+    let mut spaces = view.replicas().survey::<DiskSpace>(&task, &mut Errors::default());
+    spaces.retain(|(_, space)| space.allocated.is_none() && !space.is_zeroed);
+    let thick = view.nodes.only(|host| spaces.iter().any(|(node, _)| node == host));
+    let snapshots = survey(&thick, name, &mut Errors::default());
+    let short = spaces.iter().filter_map(|(node, DiskSpace { pool, free, bytes, .. })| {
+        let own = snapshots.iter().filter(|(host, one)| host == node && one.is_of_schedule(&schedule.rules.id));
+        let needed = count.saturating_sub(own.count() as u64).saturating_mul(thick_snapshot_bytes(*bytes));
+        (needed > *free).then(|| {
+            let (free, needed) = (human::size(*free), human::size(needed));
+            anyhow!(
+                "{node}: not enough space: pool {pool} has {free} free, {needed} needed for up to {count} thick snapshots, each as \
+                 large as the volume; keep fewer, or move the volume to a thin pool"
+            )
+        })
+    });
+    short.collect::<Errors>().check()
+}
+
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
     let view = View::lock_via(
@@ -81,6 +107,7 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(rules) = args.options.rules(schedule.as_ref().map(|old| &old.rules))? {
         let new = Schedule { volume: name.clone(), rules };
         view.check_may_change()?;
+        check_thick_pools(&new, &view)?;
         if dry_run::is_enabled() {
             take::check(&view, &palisade_os::random_hex()?)?;
         }
