@@ -262,9 +262,10 @@ fn inner(range: &Range<u64>, unit: u64, offset: u64) -> Range<u64> {
     if range.end < offset || start >= end { range.start..range.start } else { start..end }
 }
 
-fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    let end = range.end;
-    range.step_by(PIECE as usize).map(move |start| start..(start + PIECE).min(end))
+/// Splits a range at multiples of [`PIECE`], so that only its two ends can have part of a block or of a snapshot's chunk.
+fn pieces(Range { start, end }: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let piece = move |index: u64| (index * PIECE).max(start)..((index + 1) * PIECE).min(end);
+    (start / PIECE..end.div_ceil(PIECE)).map(piece).filter(|piece| !piece.is_empty())
 }
 
 #[cfg(test)]
