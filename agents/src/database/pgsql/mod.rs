@@ -105,6 +105,8 @@ impl Agent for Postgres {
         command
             .args(call.get(&CONFIG).map(|path| format!("--config-file={path}")))
             .args(call.words(&OPTIONS)?);
+        // The configuration overrides -D. A server on other data would not be recognised, and so would never be stopped.
+        command.arg(format!("--data-directory={}", server.data.display()));
         command.envs(call.get(&PORT).map(|port| ("PGPORT", port)));
         command.envs(call.get(&LIBRARIES).map(|path| ("LD_LIBRARY_PATH", path)));
         let running = server.main(call);

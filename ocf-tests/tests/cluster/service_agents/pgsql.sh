@@ -25,6 +25,15 @@ printf '%s\n' "unix_socket_directories='/run/db'" max_connections=2 superuser_re
 expect 1 start pgdba=nobody
 reason 'user nobody has the ID 65534 here'
 passes_ocf_tester
+
+# A configuration that was copied from another instance still names that one's data.
+cp -a $data /srv/db/other
+echo "data_directory='/srv/db/other'" >>$data/postgresql.conf
+expect 0 start CRM_meta_timeout=30000
+[[ $(sql 'show data_directory') == "$data" ]]
+expect 0 stop
+sed -i /^data_directory/d $data/postgresql.conf
+
 mkdir /run/mine
 expect 1 start socketdir=/run/mine 'start_opt=-k /run/mine -c log_destination=syslog'
 [[ $(stat -c %U /run/mine) == root ]]
