@@ -1,11 +1,12 @@
 //! Network interfaces: their carrier, and the announcement of an address to their neighbours.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use nix::net::if_::InterfaceFlags;
-use palisade_os::neighbours::Ethernet;
+use palisade_os::neighbours::{Ethernet, Mac};
 
 use super::netlink::Address;
 
@@ -38,6 +39,16 @@ impl Interface {
 
     pub fn has_carrier(&self) -> bool {
         self.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_LOWER_UP)
+    }
+
+    /// The hardware addresses of the hosts that answer here for any of these addresses.
+    pub fn hosts_with(&self, ips: &[IpAddr]) -> BTreeSet<Mac> {
+        let (four, six): (Vec<_>, Vec<_>) = ips.iter().copied().partition(IpAddr::is_ipv4);
+        // The interface may have only one of the families.
+        let ask = |family: Vec<_>| self.ethernet?.ask(&family).ok();
+        let answers = [four, six].into_iter().filter(|family| !family.is_empty()).filter_map(ask);
+        // They include replies to the kernel's own requests.
+        answers.flatten().filter(|(ip, _)| ips.contains(ip)).map(|(_, mac)| mac).collect()
     }
 
     /// Updates the neighbours' caches, if this is an Ethernet interface.

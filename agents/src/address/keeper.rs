@@ -21,7 +21,7 @@ pub const NAME: &str = "address-keeper";
 
 const RENEWALS_PER_LEASE: u32 = 5;
 /// The kernel collects expired addresses about once a second.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
+pub const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 const CARRIER_POLL: Duration = Duration::from_secs(1);
 
 pub fn main(_: &[OsString]) -> ExitCode {

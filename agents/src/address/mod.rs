@@ -10,6 +10,7 @@ use palisade_os::Deadline;
 use crate::agent::{Agent, Call, Result, fail};
 use crate::description::Description;
 
+mod conflict;
 pub mod interface;
 pub mod keeper;
 pub mod netlink;
@@ -74,8 +75,12 @@ impl Agent for IpAddress {
 
     fn start(&self, call: &Call) -> Result {
         let all = netlink::addresses()?;
-        let address = self.find(&all).map_or_else(|| self.plan(call, &all), Ok)?;
+        let held = self.find(&all);
+        let address = held.clone().map_or_else(|| self.plan(call, &all), Ok)?;
         check_link(call, &address)?;
+        if held.is_none() {
+            conflict::check(call, &address)?;
+        }
         call.state.kill(keeper::NAME, call.deadline)?;
         protect_secondaries(&address, &all)?;
         with_lease(call, address, &all).set().with_context(|| format!("cannot add {}", self.ip))?;

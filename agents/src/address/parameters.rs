@@ -41,6 +41,14 @@ pub const CHECK_LINK: Definition = optional(
     "Whether start and monitor fail after two seconds without a carrier. Turn it off if ocf:palisade:link \
      places the resource.",
 );
+pub const CHECK_CONFLICT: Definition = optional(
+    "check_conflict",
+    Kind::Boolean,
+    "true",
+    "Refuse an address that is in use",
+    "Whether the first start after a boot fails if a host outside the cluster answers for the address. Turn \
+     it off only if a router answers on behalf of this node.",
+);
 pub const ARP_INTERVAL: Definition = optional(
     "arp_interval",
     Kind::Integer,
@@ -91,6 +99,7 @@ pub const DESCRIPTION: Description<'static> = Description {
         &LABEL,
         &LEASE,
         &CHECK_LINK,
+        &CHECK_CONFLICT,
         &ARP_INTERVAL,
         &ARP_COUNT,
         &NO_PREFIX_ROUTE,

@@ -64,7 +64,7 @@ impl Ethernet {
     }
 
     /// Asks who has these addresses, which are of one family, and returns the answers.
-    fn ask(&self, targets: &[IpAddr]) -> io::Result<BTreeSet<(IpAddr, Mac)>> {
+    pub fn ask(&self, targets: &[IpAddr]) -> io::Result<BTreeSet<(IpAddr, Mac)>> {
         /// With a checksum that the kernel fills in.
         const HEADER: [u8; 8] = [SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
         const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
@@ -117,16 +117,21 @@ impl Ethernet {
 /// Returns another host that answers for an address of this one. If this host lacks the address, it asks nobody.
 pub fn other_holder(ip: IpAddr) -> io::Result<Option<Mac>> {
     let entries = Vec::from_iter(nix::ifaddrs::getifaddrs()?);
-    let Some(name) = entries.iter().find(|entry| address(entry) == Some(ip)).map(interface) else {
-        return Ok(None);
-    };
+    let own = entries.iter().find(|entry| address(entry) == Some(ip));
+    own.map_or(Ok(None), |entry| holder_on(interface(entry), ip))
+}
+
+/// Returns another host that answers for an address on the interface `name`, if that is an Ethernet interface.
+pub fn holder_on(name: &str, ip: IpAddr) -> io::Result<Option<Mac>> {
+    let entries = Vec::from_iter(nix::ifaddrs::getifaddrs()?);
     let of_interface = || entries.iter().filter(|entry| interface(entry) == name);
     let Some(ethernet) = of_interface().find_map(Ethernet::of) else { return Ok(None) };
     let is_alike = |own: &IpAddr| match own {
         IpAddr::V4(_) => ip.is_ipv4(),
-        IpAddr::V6(own) => ip.is_ipv6() && (*own == ip || !own.is_unicast_link_local()),
+        IpAddr::V6(own) => ip.is_ipv6() && !own.is_unicast_link_local(),
     };
-    let family = Vec::from_iter(of_interface().filter_map(address).filter(is_alike));
+    let others = of_interface().filter_map(address).filter(|own| *own != ip).filter(is_alike);
+    let family = Vec::from_iter(others.chain([ip]));
     let answers = ethernet.ask(&family)?;
     // The networks of some clouds answer for every address.
     let is_proxy = |mac: Mac| family.len() > 1 && family.iter().all(|own| answers.contains(&(*own, mac)));
@@ -134,6 +139,12 @@ pub fn other_holder(ip: IpAddr) -> io::Result<Option<Mac>> {
     let is_local = |mac: Mac| entries.iter().filter_map(Ethernet::of).any(|own| own.mac == mac);
     let mut holders = answers.iter().filter(|(held, _)| *held == ip).map(|(_, mac)| *mac);
     Ok(holders.find(|mac| !is_proxy(*mac) && !is_local(*mac)))
+}
+
+/// Formats a hardware address as `ip link` does.
+#[must_use]
+pub fn format(mac: Mac) -> String {
+    mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 fn address(entry: &InterfaceAddress) -> Option<IpAddr> {

@@ -4,6 +4,7 @@
 ip=$1 own=$2
 ip netns add client
 ip link add front type veth peer name back netns client
+ip netns exec client sysctl -qw net.ipv6.conf.back.accept_dad=0
 sysctl -qw net.ipv6.conf.front.disable_ipv6=0 net.ipv6.conf.front.accept_dad=0
 ip address add "$own" dev front
 ip link set front up
@@ -21,6 +22,36 @@ expect 6 start unique_clone_address=true
 expect 5 start nic=missing
 expect 7 probe nic=missing
 expect 0 stop nic=missing
+
+# The first start after a boot does not take the address of another host. One that releases it only delays the start.
+boot() { expect 0 stop && rm -rf /run/resource-agents/palisade-IPaddr2-test; }
+ip -n client address add "$ip/${own#*/}" dev back nodad
+expect 1 start lease=2
+reason "in use by $(ip -n client -br link show back | awk '{print $3}')"
+not shows .
+expect 0 start check_conflict=false
+boot
+member() {
+    printf '#!/bin/sh\necho "%s"\n' "runtime.members.2.ip (str) = r(0) ip(${1%/*})
+runtime.members.2.status (str) = $2" >/usr/local/sbin/corosync-cmapctl
+    chmod +x /usr/local/sbin/corosync-cmapctl
+}
+# Other traffic does not make the holder a member.
+member "${own%/*}1" joined
+while sleep 0.01; do ip neighbour flush dev front && ping -qc 1 -W 1 "${3%/*}" >/dev/null || true; done &
+expect 1 start lease=2
+kill $!
+# A member that Corosync has lost may keep the address.
+member "$3" left
+expect 0 start
+rm /usr/local/sbin/corosync-cmapctl
+expect 0 stop
+expect 0 start
+boot
+(sleep 1 && ip -n client address del "$ip/${own#*/}" dev back) &
+expect 0 start lease=20
+wait
+expect 0 stop
 passes_ocf_tester
 
 # Announcements are repeated, in case a former holder answers too.
