@@ -53,6 +53,7 @@
       </primitive>
       <primitive id="mariadb_r0" class="ocf" provider="heartbeat" type="mysql">
         <instance_attributes id="mariadb_r0-parameters">
+          <nvpair id="mariadb_r0-parameters-config" name="config" value="/srv/data/my.cnf"/>
           <nvpair id="mariadb_r0-parameters-datadir" name="datadir" value="/srv/data/mysql"/>
           <nvpair id="mariadb_r0-parameters-log" name="log" value="/srv/data/mysql/error.log"/>
           <nvpair id="mariadb_r0-parameters-socket" name="socket" value="/run/mysqld_r0/mysqld.sock"/>
@@ -74,7 +75,8 @@
 </configuration>
 <!--
   XML comments cannot contain a double hyphen: type - - without the space.
-  On the node that has the volume mounted: mariadb-install-db - -user=mysql - -datadir=/srv/data/mysql
+  Put the server's options into /srv/data/my.cnf. Every path in them must be on the volume, and a binary log needs sync_binlog = 1.
+  On the node that has the volume mounted: mariadb-install-db - -defaults-file=/srv/data/my.cnf - -user=mysql - -datadir=/srv/data/mysql
   Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }

@@ -114,7 +114,8 @@ const MARIADB: Service = Service {
     example: "mariadb",
     conf: "two-nodes.res",
     on_every_node: "true",
-    prepare: "mariadb-install-db --user=mysql --datadir=/srv/data/mysql
+    prepare: "echo [mysqld] >/srv/data/my.cnf
+        mariadb-install-db --defaults-file=/srv/data/my.cnf --user=mysql --datadir=/srv/data/mysql
         printf '%s\\n' 'flush privileges;' 'create user client;' 'grant all on *.* to client;' |
             mariadbd --bootstrap --user=mysql --datadir=/srv/data/mysql",
     write: "mariadb --skip-ssl -h 10.43.70.100 -u client -e \"create table mysql.t as select 'kept' as word\"",

@@ -3,17 +3,20 @@
 //! Pacemaker restarts a resource whose agent differs from the one in its history. So the service is unmanaged for a moment, its
 //! history is erased, and the new agents find it running.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_node::cib::{self, meta};
 use palisade_node::example::cluster::{Cluster, Constraint, Primitive};
+use palisade_node::example::volume::id;
+use palisade_node::message::Task;
 use palisade_node::pacemaker::Tool;
 use palisade_node::service::edit::{self, META, PARAMETERS};
 use palisade_node::service::in_cluster::Service;
 use palisade_node::service::native::{self, Link};
 use palisade_node::service::requirements::Question;
-use palisade_node::service::{hold, migration};
+use palisade_node::service::{self as local, hold, mariadb, migration};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_remote::enrol::Parties;
@@ -34,7 +37,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Give a service Palisade's own resource agents, without restarting it
 ///
 /// It then fails over faster, and leaves a node whose link to the clients is down. Your own parameters, timeouts and
-/// constraints are kept. If the command is interrupted, repeat it.
+/// constraints are kept. MariaDB's options are copied to its volume. If the command is interrupted, repeat it.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub struct Args {
@@ -72,7 +75,8 @@ fn convert(pacemaker: Pacemaker<'_>, name: &str) -> Result<()> {
     check_ready(&nodes, &service, &Question { is_native: true, ..service.question(&cib)? })?;
     let replica = nodes.get(service.replicas.first().context("the service has no replica")?)?;
     let (old, additions) = (edit::copy_of(&cib, &service.group)?, additions(&cib, &service)?);
-    let new = converted(Pacemaker(replica), &cib, &service, old.clone())?;
+    let mut new = converted(Pacemaker(replica), &cib, &service, old.clone())?;
+    let adoption = use_own_options(&cib, &service, &mut new)?;
     let without_requires = [&service.clone, &service.group]
         .into_iter()
         .filter(|id| cib.resource(id).is_some_and(|resource| meta(resource, "requires").is_none()));
@@ -83,6 +87,15 @@ fn convert(pacemaker: Pacemaker<'_>, name: &str) -> Result<()> {
         return Ok(());
     }
     nodes.claim(Some(name), &Parties::of_cluster(&nodes))?;
+    if let Some(task) = adoption {
+        let node = service.runs_on(&status).with_context(|| {
+            format!("its options can be copied only while it runs; run 'palisade service start {name}'")
+        })?;
+        nodes.get(node)?.request::<()>(&Task::Service(task))?;
+        notice(&format!(
+            "{node}: copied MariaDB's options to my.cnf on the volume; /etc/mysql no longer applies"
+        ));
+    }
     if new != old || is_resumed {
         exchange(pacemaker, &service, &old, &new)?;
     }
@@ -96,6 +109,20 @@ fn convert(pacemaker: Pacemaker<'_>, name: &str) -> Result<()> {
     }
     outln!("{name}: converted");
     Ok(())
+}
+
+/// Makes a MariaDB read its options from its volume. Returns the task that copies them there, unless it does so already.
+fn use_own_options(cib: &Cib, service: &Service, group: &mut Element) -> Result<Option<local::Task>> {
+    let Some(mount) = service.mount.as_ref().filter(|_| service.kind == "mariadb").map(PathBuf::from) else {
+        return Ok(None);
+    };
+    let former = service.parameter(cib, "config").map(PathBuf::from);
+    if former.as_ref().is_some_and(|path| path.starts_with(&mount)) {
+        return Ok(None);
+    }
+    let server = edit::member(group, &id("mariadb", &service.name))?;
+    edit::set_pair(server, PARAMETERS, "config", &mariadb::option_file(&mount).to_string_lossy());
+    Ok(Some(local::Task::AdoptOptions { mount, former }))
 }
 
 /// What the service lacks outside its group and its clone.

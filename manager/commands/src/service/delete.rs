@@ -270,7 +270,7 @@ pub fn remove_from_cluster(pacemaker: Pacemaker<'_>, service: &Service, nodes: &
     // A later service of this name would inherit them.
     service.clear_failures(pacemaker, &pacemaker.status()?)?;
     let cib = pacemaker.cib()?;
-    if let Some(unit) = service.definition(&cib).unit.filter(|_| service.has_native_agents) {
+    if let Some(unit) = service.definition(&cib).unit {
         let is_replica = |node: &str| service.replicas.iter().any(|replica| replica == node);
         everywhere(&nodes.only(is_replica), local::Task::ReleaseUnit(unit))?;
     }

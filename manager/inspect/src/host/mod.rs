@@ -15,7 +15,7 @@
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
 //! | [`records`] | a stored record that cannot be read |
-//! | [`space`] | a file system that is full, read-only or shut down; data of a database outside its volume |
+//! | [`space`] | a file system that is full, read-only or shut down; state of a service outside its volume |
 //! | [`schedules`] | a snapshot or a backup that has failed, or is overdue; a damaged disk that a backup has found |
 
 pub(crate) mod boot;

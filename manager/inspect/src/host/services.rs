@@ -21,6 +21,11 @@ pub const CANNOT_RESTART: &str = "could not start here again";
 /// [`Problem::short`] of all [`problems`].
 pub const ALL: [&str; 5] = [EXPIRING, SHARED_ADDRESS, STRAY_FILES, STRAY_UNIT, ENABLED_UNIT];
 
+/// Whether a problem means that a service writes to a disk that is not replicated.
+pub fn loses_writes(problem: &Problem) -> bool {
+    [STRAY_UNIT, super::space::OUTSIDE].contains(&&*problem.short)
+}
+
 /// What the active node lacks. That prevents no failover.
 pub fn cannot_restart(service: &str, why: &str) -> Problem {
     problem(Level::Weak, service, CANNOT_RESTART, format!("The service {CANNOT_RESTART}: {why}."), Vec::new())
@@ -43,7 +48,7 @@ pub fn problems() -> Vec<Problem> {
 /// Such as a server that was given up for lost, and has started the service with its old data.
 fn shared_address(service: &Service) -> Option<Problem> {
     let address = service.address?;
-    let other = neighbours::other_holder(address).ok()??.map(|byte| format!("{byte:02x}")).join(":");
+    let other = neighbours::format(neighbours::other_holder(address).ok()??);
     let text = format!(
         "The host with the MAC address {other} also has {address}, so clients may be using it instead. If it was assigned by mistake, remove it there. If servers were replaced, either host may be an old one, with old data; see the end of 'If most servers are lost' in nodes-reference.md."
     );
@@ -85,18 +90,12 @@ fn stray_unit(cib: &Cib, service: &Service) -> Option<Problem> {
         tool::run("systemctl", &["show", "--value", "--property=ActiveState,UnitFileState", "--", &unit])
             .ok()?;
     let is = |state| shown.lines().any(|line| line == state);
-    let (short, verb) = if is("active") && !filesystem::is_mount_point(mount.as_ref()) {
-        (STRAY_UNIT, "stop")
+    let (level, short, verb) = if is("active") && !filesystem::is_mount_point(mount.as_ref()) {
+        (Level::Bad, STRAY_UNIT, "stop")
     } else {
-        is("enabled").then_some((ENABLED_UNIT, "disable"))?
+        is("enabled").then_some((Level::Weak, ENABLED_UNIT, "disable"))?
     };
     let text =
         format!("Only Pacemaker may start {unit}. Without the volume, it writes to this node's own {mount}.");
-    Some(problem(
-        Level::Weak,
-        &service.name,
-        short,
-        text,
-        vec![format!("systemctl {verb} {}", shell_word(&unit))],
-    ))
+    Some(problem(level, &service.name, short, text, vec![format!("systemctl {verb} {}", shell_word(&unit))]))
 }

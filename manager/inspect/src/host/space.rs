@@ -1,5 +1,5 @@
 //! File systems that are full, read-only or shut down: those on the volumes, and those with the state of the node.
-//! Also the parts of a database that are not on its volume.
+//! Also the state of a service that is not on its volume.
 
 use std::path::{Path, PathBuf};
 
@@ -66,12 +66,9 @@ pub fn of_volumes(running: &[&ResourceStatus]) -> Vec<Problem> {
 }
 
 fn data_outside(name: &str, root: &Path) -> Option<Problem> {
-    let text = format!(
-        "{}. That data is not in the volume's backups, and a failover leaves it behind. Move it below {} on the node that has it, but never while the database uses those files. PostgreSQL must have shut down cleanly, or its recovery needs the old directory.",
-        outside::left_behind(root)?,
-        root.display()
-    );
-    Some(problem(Level::Weak, name, OUTSIDE, text, Vec::new()))
+    let outside::Part { what, remedy } = outside::left_behind(root)?;
+    let text = format!("A failover would lose state: {what}. To fix that, {remedy}.");
+    Some(problem(Level::Bad, name, OUTSIDE, text, Vec::new()))
 }
 
 /// One problem at most, because the directories usually share a file system.

@@ -166,7 +166,7 @@ impl Forecast<'_> {
                 .or_else(|| self.fencing_obstacle(lost))
                 .or_else(|| self.no_space(lost))
                 .or_else(|| self.replica(lost)?.findings.invalid.clone())
-                .or_else(|| self.replica(lost)?.findings.data_outside.clone())
+                .or_else(|| self.replica(lost)?.findings.outside())
                 .or_else(|| is_stranded.then(|| self.refusal()))
         };
         // Without a third vote, the Primary suspends I/O until its peer is fenced.

@@ -29,6 +29,7 @@ use palisade_volume::storage::Usage;
 use serde::Serialize;
 
 use crate::host::leftovers::LEFTOVER;
+use crate::host::services::loses_writes;
 use crate::problem::{Level, Problem};
 use local::{Cluster, Report, Waiting};
 use service::Row;
@@ -50,7 +51,7 @@ pub enum Health {
     Ok,
     /// Redundancy is reduced, or something needs attention.
     Warning,
-    /// A volume or a service is unavailable, or replicas have diverged.
+    /// A volume or a service is unavailable, replicas have diverged, or a service has state outside its volume.
     Critical,
     /// There is nothing to judge.
     Unknown,
@@ -186,6 +187,8 @@ impl Status {
         let pending = pending(&reports);
         let obstacle = cluster.and_then(|cluster| cluster.obstacle.clone());
         let of_services = services.iter().map(Row::health);
+        let served = volumes.iter().filter(|volume| services.iter().any(|one| one.name == volume.name));
+        let problems = served.flat_map(|volume| &volume.problems);
         // What waits for a node that was removed is only a precaution.
         let is_due = |change: &Waiting| change.error.is_some() || answers.contains_key(&change.node);
         let all = nodes
@@ -193,6 +196,7 @@ impl Status {
             .map(|node| node.health)
             .chain(volumes.iter().map(|volume| volume.health))
             .chain(of_services)
+            .chain(problems.filter(|one| loses_writes(&one.problem)).map(|_| Health::Critical))
             .chain(
                 risks
                     .iter()

@@ -408,17 +408,24 @@ pub fn socket_directory(server: &str, resource: &str) -> String {
 
 fn mariadb(params: &Params) -> Result<Filled> {
     let (data, run) = (params.below_mount("mysql"), socket_directory("mysqld", &params.volume.resource));
+    let options = params.below_mount("my.cnf");
     let server = Primitive::new(params.volume.id("mariadb"), "ocf:heartbeat:mysql")
+        .with("config", &options)
         .with("datadir", &data)
         // The agent's own choice is a directory that Debian 12 does not have, and then the server does not start.
         .with("log", format!("{data}/error.log"))
         .with("socket", format!("{run}/mysqld.sock"))
         .with("pid", format!("{run}/mysqld.pid"))
         .with("additional_parameters", format!("--bind-address={}", params.ip().ip));
-    let before = vec![format!(
-        "On the node that has the volume mounted: mariadb-install-db --user=mysql --datadir={}",
-        shell_word(&data)
-    )];
+    let (options, data) = (shell_word(&options), shell_word(&data));
+    let before = vec![
+        format!(
+            "Put the server's options into {options}. Every path in them must be on the volume, and a binary log needs sync_binlog = 1."
+        ),
+        format!(
+            "On the node that has the volume mounted: mariadb-install-db --defaults-file={options} --user=mysql --datadir={data}"
+        ),
+    ];
     Ok(Filled { before, ..served(params, vec![mounted(params), address(params), server]) })
 }
 

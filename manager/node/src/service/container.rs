@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use palisade_os::file;
@@ -27,6 +27,11 @@ pub struct Container {
 /// Podman's name for the container of a service.
 pub fn name(service: &str) -> String {
     id("palisade", service)
+}
+
+/// The directory that the container gets, of the volume that is mounted at `root`.
+pub fn directory(root: &Path) -> PathBuf {
+    root.join(DIRECTORY)
 }
 
 /// Checks the name of an image, which the resource agent passes to a shell.
@@ -79,9 +84,16 @@ impl Container {
             .collect())
     }
 
+    /// The directories that the image declares as volumes. Podman mounts an empty one on each, even below [`Self::data`].
+    pub fn declared_volumes(&self) -> Result<Vec<PathBuf>> {
+        let format = "--format={{range $path, $_ := .Config.Volumes}}{{println $path}}{{end}}";
+        let printed = tool::run("podman", &["image", "inspect", format, &self.image])?;
+        Ok(printed.lines().filter(|line| !line.is_empty()).map(PathBuf::from).collect())
+    }
+
     /// Creates its directory below `root`, with the owner and the mode that it has in the image.
     pub fn create_directory(&self, root: &Path) -> Result<()> {
-        let path = root.join(DIRECTORY);
+        let path = directory(root);
         if file::exists(&path) {
             return Ok(());
         }

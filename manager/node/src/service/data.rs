@@ -6,14 +6,14 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use palisade_os::child;
 use palisade_os::file::{self, failed};
+use palisade_os::{child, mounts};
 use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
 use super::owner::{self, Owner};
 use super::pg_hba::{self, Access};
-use super::{requirements, selinux};
+use super::{mariadb, outside, requirements, selinux};
 use crate::example::params::Address;
 use crate::{filesystem, tasks, tool};
 
@@ -60,15 +60,14 @@ pub fn prepare(preparation: &Preparation) -> Result<Option<String>> {
     let Preparation { name, fstype, is_new, .. } = preparation;
     let root = work_directory(name);
     let work = || {
-        filesystem::unmount(&root)?;
+        unmount(&root)?;
         tool::drbdadm(&["primary", name])?;
         filesystem::format(name, fstype, *is_new)?;
         filesystem::mount(name, &root.to_string_lossy())?;
         if let Some(former) = preparation.former_owner {
             former.pass_on(&root, &preparation.kind)?;
         }
-        fill(&root, preparation)?;
-        let remark = admit_clients(&root, preparation)?;
+        let remark = fill(&root, preparation)?;
         selinux::label_data(&root, &preparation.kind).map(|()| remark)
     };
     let done = work();
@@ -80,34 +79,37 @@ pub fn prepare(preparation: &Preparation) -> Result<Option<String>> {
 pub fn release(name: &str) -> Result<()> {
     let root = work_directory(name);
     if filesystem::is_mount_point(&root) {
-        filesystem::unmount(&root)?;
+        unmount(&root)?;
         tool::demote(name)?;
     }
     let _ = fs::remove_dir(root);
     Ok(())
 }
 
-fn fill(root: &Path, preparation: &Preparation) -> Result<()> {
-    match &preparation.kind {
-        Kind::Postgresql => {
-            let programs = preparation.postgresql.as_deref().context("PostgreSQL is not installed")?;
-            data_directory(root, "postgresql", "postgres", "postgresql.conf", |new| {
-                initdb(new, programs, preparation)
-            })?;
-            let found = file::read_text(&root.join("postgresql/PG_VERSION"), 64).unwrap_or_default();
-            let installed = requirements::release(&preparation.kind, Some(programs))?.unwrap_or_default();
-            if found.trim() != installed {
-                bail!(
-                    "the volume has data of PostgreSQL '{}', but {installed} is installed; upgrade the data first",
-                    found.trim()
-                );
-            }
-            Ok(())
-        }
-        Kind::Mariadb => data_directory(root, "mysql", "mysql", "mysql", |new| {
-            let directory = format!("--datadir={}", new.display());
-            tool::run_to_end("mariadb-install-db", &["--user=mysql", "--skip-test-db", &directory]).map(drop)
-        }),
+/// Unmounts the work directory, and before that the mount of [`mount_in_place`].
+fn unmount(root: &Path) -> Result<()> {
+    let Some(own) = mounts::containing(root).filter(|_| filesystem::is_mount_point(root)) else {
+        return Ok(());
+    };
+    let mut all = mounts::current()?.into_iter().filter(|one| one.device == own.device && one.id != own.id);
+    all.try_for_each(|one| filesystem::unmount(&one.mount_point))?;
+    filesystem::unmount(root)
+}
+
+/// The links and the settings of a database have absolute paths, so it is checked where it will run.
+fn mount_in_place(preparation: &Preparation) -> Result<&Path> {
+    let at = preparation.mount.as_deref().context("the service has no mount point")?;
+    if !file::exists(at.as_ref()) {
+        // Whatever the umask, the server must be able to enter the parents.
+        tool::run("install", &["-d", "--", at])?;
+    }
+    filesystem::mount(&preparation.name, at).map(|()| at.as_ref())
+}
+
+fn fill(root: &Path, preparation: &Preparation) -> Result<Option<String>> {
+    let done = match &preparation.kind {
+        Kind::Postgresql => return fill_postgresql(root, preparation),
+        Kind::Mariadb => return fill_mariadb(mount_in_place(preparation)?),
         Kind::Nfs if !file::exists(&root.join("export")) => {
             // As /tmp, for every user. A client's root is squashed to the owner: with `fs.protected_regular`, it could not
             // open its own files in a sticky directory of another user.
@@ -127,7 +129,56 @@ fn fill(root: &Path, preparation: &Preparation) -> Result<()> {
         Kind::Unit(unit) => owner::hand_to_unit(root, unit, preparation.mount.as_deref()),
         Kind::Container(container) => container.create_directory(root),
         _ => Ok(()),
+    };
+    done.map(|()| None)
+}
+
+fn fill_postgresql(root: &Path, preparation: &Preparation) -> Result<Option<String>> {
+    let programs = preparation.postgresql.as_deref().context("PostgreSQL is not installed")?;
+    data_directory(root, "postgresql", "postgres", "postgresql.conf", |new| {
+        initdb(new, programs, preparation)
+    })?;
+    let found = file::read_text(&root.join("postgresql/PG_VERSION"), 64).unwrap_or_default();
+    let installed = requirements::release(&preparation.kind, Some(programs))?.unwrap_or_default();
+    if found.trim() != installed {
+        bail!(
+            "the volume has data of PostgreSQL '{}', but {installed} is installed; upgrade the data first",
+            found.trim()
+        );
     }
+    outside::check_database(mount_in_place(preparation)?, Some(programs))?;
+    admit_clients(root, preparation)
+}
+
+/// Unless the volume has options, it gets those of this node.
+fn fill_mariadb(root: &Path) -> Result<Option<String>> {
+    let (path, mut remark) = (mariadb::option_file(root), None);
+    if !file::exists(&path) {
+        let mut options = mariadb::Options::configured(None)?;
+        // Data that exists may need the files at the old paths.
+        let moved = if has_data(&root.join("mysql")) { Vec::new() } else { options.relocate() };
+        options.sync_by_default();
+        options.store(root)?;
+        if let Err(why) = outside::check_database(root, None) {
+            // The administrator may change this node's options instead, and try again.
+            file::remove(&path)?;
+            bail!("{why}. That file does not exist yet, so this node's options in /etc apply");
+        }
+        let moved = moved.iter().map(|name| format!("; {name} is now in the data directory"));
+        remark = Some(format!("copied MariaDB's options to {}{}", path.display(), moved.collect::<String>()));
+    } else {
+        outside::check_database(root, None)?;
+    }
+    data_directory(root, "mysql", "mysql", "mysql", |new| {
+        let (options, data) =
+            (format!("--defaults-file={}", path.display()), format!("--datadir={}", new.display()));
+        tool::run_to_end("mariadb-install-db", &[&options, "--user=mysql", "--skip-test-db", &data]).map(drop)
+    })?;
+    Ok(remark)
+}
+
+fn has_data(directory: &Path) -> bool {
+    file::exists(directory) && !fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 /// Creates the directory `name` with `initialise`, unless it is there. One that has data must contain `proof`.
@@ -139,8 +190,8 @@ fn data_directory(
     proof: &str,
     initialise: impl FnOnce(&Path) -> Result<()>,
 ) -> Result<()> {
-    let (path, (uid, gid)) = (root.join(name), requirements::owner(user)?);
-    if file::exists(&path) && !fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none()) {
+    let (path, (uid, gid)) = (root.join(name), owner::ids(user)?);
+    if has_data(&path) {
         if !path.join(proof).exists() {
             bail!(
                 "'{name}' on the volume has data, but no '{proof}'; refusing to change it. Mount the volume, and complete or rename it"
@@ -197,7 +248,7 @@ fn initdb(directory: &Path, programs: &str, preparation: &Preparation) -> Result
 
 /// Only PostgreSQL has the network of its clients on the volume; the other kinds get it from the cluster.
 fn admit_clients(root: &Path, preparation: &Preparation) -> Result<Option<String>> {
-    let (Kind::Postgresql, Some(address)) = (&preparation.kind, preparation.address) else { return Ok(None) };
+    let Some(address) = preparation.address else { return Ok(None) };
     let (path, network) = (root.join("postgresql/pg_hba.conf"), address.network());
     // An earlier service on this volume may have had other settings.
     pg_hba::enforce(&path, &[], false)?;

@@ -5,6 +5,7 @@ use palisade_ui::Errors;
 use palisade_volume::config::edit::{self, Edit};
 use palisade_volume::config::{self, is_local};
 
+use super::unit_guard;
 use crate::example::volume::{Volume, id};
 use crate::example::{self, shell_word};
 use crate::message::Task;
@@ -135,9 +136,10 @@ pub fn take_back(name: &str) -> Result<()> {
     tasks::execute(Task::Adjust { name: name.to_owned(), text })
 }
 
-/// Removes the drop-in of `ocf:palisade:systemd`.
+/// Removes the drop-ins of `ocf:palisade:systemd` and of [`unit_guard`].
 pub fn release_unit(unit: &str) -> Result<()> {
     let unit = example::params::unit_name(unit)?;
+    unit_guard::remove(&unit)?;
     palisade_os::file::remove(
         format!("/run/systemd/system/{unit}.service.d/zz-palisade-agent.conf").as_ref(),
     )?;

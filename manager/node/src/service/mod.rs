@@ -10,6 +10,7 @@
 //! | [`in_cluster`], [`constraints`] | a service as the CIB and the status have it |
 //! | [`settings`] | allowed clients, [`tls`] and CHAP; [`files`] stores the secrets |
 //! | [`container`], [`migration`], [`vhost`], [`nfs`] | what only a container, a guest or an NFS server needs |
+//! | [`outside`], [`mariadb`], [`unit_guard`] | keep all its state on its volume |
 //! | [`edit`], [`hold`] | lasting and temporary changes of its resources |
 //! | [`requirements`], [`data`], [`owner`], [`pg_hba`], [`selinux`], [`handover`] | the tasks |
 
@@ -24,9 +25,11 @@ pub mod hold;
 pub mod in_cluster;
 pub mod kind;
 pub mod logs;
+pub mod mariadb;
 pub mod migration;
 pub mod native;
 pub mod nfs;
+mod open_files;
 pub mod outside;
 pub mod owner;
 pub mod pg_hba;
@@ -35,9 +38,11 @@ pub mod requirements;
 mod selinux;
 pub mod settings;
 pub mod tls;
+pub mod unit_guard;
 pub mod vhost;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::Result;
 use palisade_volume::store::{Damaged, Store};
@@ -105,7 +110,7 @@ pub enum Task {
     InstallFiles(Question),
     /// Removes all files of a service but these.
     PruneFiles(String, Vec<files::File>),
-    /// Lets systemd restart a unit again.
+    /// Lets systemd start and restart a unit again.
     ReleaseUnit(String),
     /// Answer: [`logs::Log`].
     Logs(logs::Query),
@@ -113,6 +118,11 @@ pub enum Task {
     CheckLibvirt(String),
     /// Fails unless this `pg_hba.conf` has a rule for this network.
     CheckHba(String, String),
+    /// See [`mariadb::adopt`].
+    AdoptOptions {
+        mount: PathBuf,
+        former: Option<PathBuf>,
+    },
 }
 
 pub fn execute(task: Task) -> Result<Value> {
@@ -151,6 +161,7 @@ pub fn execute(task: Task) -> Result<Value> {
         Task::ReleaseUnit(unit) => done(handover::release_unit(&unit)),
         Task::Logs(query) => Ok(serde_json::to_value(logs::read(&query)?)?),
         Task::CheckHba(path, network) => done(pg_hba::check_covers(path.as_ref(), &network)),
+        Task::AdoptOptions { mount, former } => done(mariadb::adopt(&mount, former.as_deref())),
         Task::CheckLibvirt(uri) => done(migration::check_libvirt(&uri)),
         Task::Probe(address) => Ok(inventory::unreachable(&[address]).pop().map(|(_, why)| why).into()),
     }

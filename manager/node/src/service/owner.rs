@@ -1,15 +1,17 @@
 //! The user who owns the files of a service. Its IDs differ between installations.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use nix::unistd::User;
+use palisade_os::child;
 use palisade_plan::definition;
 use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
-use super::requirements;
 use crate::tool;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -26,7 +28,7 @@ impl Owner {
     }
 
     fn of_kind(kind: &Kind) -> Result<Option<Self>> {
-        user(kind)?.map(|user| requirements::owner(&user).map(|(uid, gid)| Self { uid, gid })).transpose()
+        user(kind)?.map(|user| ids(&user).map(|(uid, gid)| Self { uid, gid })).transpose()
     }
 
     /// Gives its files below `root` to the user of the service on this node. It follows no link, and root keeps its files.
@@ -40,6 +42,29 @@ impl Owner {
         }
         Ok(())
     }
+}
+
+fn find(user: &str) -> Result<User> {
+    User::from_name(user)?.with_context(|| format!("user {user} does not exist"))
+}
+
+/// The user ID and the group ID.
+pub fn ids(user: &str) -> Result<(u32, u32)> {
+    find(user).map(|found| (found.uid.as_raw(), found.gid.as_raw()))
+}
+
+/// A program of a database, with the user and the home directory that the resource agent gives the server.
+pub fn command(
+    user: &str,
+    program: &str,
+    args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+) -> Result<child::Command> {
+    let User { uid, gid, dir, .. } = find(user)?;
+    let head = [format!("--reuid={uid}").into(), format!("--regid={gid}").into(), "--init-groups".into()];
+    let program = palisade_os::program::find(program)?.into_os_string();
+    let all = head.into_iter().chain([program]).chain(args.into_iter().map(|arg| arg.as_ref().to_owned()));
+    let command = child::Command::new("setpriv", all).clean_env().current_dir("/".as_ref());
+    Ok(command.envs([("HOME", dir.as_os_str()), ("LC_ALL", "C".as_ref())]))
 }
 
 /// The name of the user that a service runs as on this node, if its IDs can differ between nodes.

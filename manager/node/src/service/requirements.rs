@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
-use nix::unistd::User;
 use palisade_os::{file, program};
 use palisade_ui::Errors;
 use palisade_volume::store::{Damaged, Store};
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::{self, Kind};
 use super::settings::Settings;
-use super::{container, files, native, outside, owner, postgresql_conf, selinux, tls, vhost};
+use super::{container, files, native, outside, owner, postgresql_conf, selinux, tls, unit_guard, vhost};
 use crate::cib::{self, AGENT_PACKAGES};
 use crate::example::params::Address;
 use crate::example::{self, catalogue};
@@ -81,6 +80,12 @@ pub struct Findings {
     /// The service runs here, and has this [outside its volume](outside::left_behind).
     #[serde(default)]
     pub data_outside: Option<String>,
+    /// What the administrator has to do about that.
+    #[serde(default)]
+    pub outside_remedy: Option<String>,
+    /// It would put the options of a new MariaDB on the volume. Release 0.3.0 would not.
+    #[serde(default)]
+    pub stores_options: bool,
     /// The service runs here, and its configuration on the volume has this error.
     #[serde(default)]
     pub invalid: Option<String>,
@@ -100,6 +105,12 @@ impl Findings {
             "the file system of '{name}' is full, so it would not start again; free some space or inodes, or run 'palisade volume grow {name} SIZE'"
         );
         Ok(())
+    }
+
+    /// What is outside the volume, and what to do about it.
+    pub fn outside(&self) -> Option<String> {
+        let what = self.data_outside.as_ref()?;
+        Some(format!("{what}; {}", self.outside_remedy.as_deref().unwrap_or("move it onto the volume")))
     }
 
     /// The problems of a node.
@@ -126,7 +137,7 @@ fn software(question: &Question, check_more: impl FnOnce() -> Result<()>) -> Fin
     if missing.is_empty() {
         problems.ok(check_more());
         found.user = problems.ok(owner::user(kind)).flatten();
-        found.owner = found.user.as_ref().and_then(|user| problems.ok(owner(user)));
+        found.owner = found.user.as_ref().and_then(|user| problems.ok(owner::ids(user)));
         found.release = problems.ok(release(kind, found.postgresql.as_deref())).flatten();
     } else {
         let wanted =
@@ -138,6 +149,7 @@ fn software(question: &Question, check_more: impl FnOnce() -> Result<()>) -> Fin
     let has = |agent: &str| Path::new(OWN_AGENTS).join(agent).exists();
     Findings {
         problems: problems.messages(),
+        stores_options: true,
         has_target_agent: has("iSCSITarget"),
         has_native_agents: native::AGENTS.into_iter().all(has),
         ..found
@@ -180,10 +192,9 @@ fn check_file(path: &Path) -> Result<()> {
 /// What this replica lacks to take over a service that exists. The service may be running here.
 pub fn readiness(question: &Question) -> Findings {
     let mount = question.filesystem.as_ref().map(|(at, _)| Path::new(at));
-    let space = mount
-        .filter(|at| {
-            matches!(question.kind, Kind::Postgresql | Kind::Mariadb) && filesystem::is_mount_point(at)
-        })
+    let mounted = mount.filter(|at| filesystem::is_mount_point(at));
+    let space = mounted
+        .filter(|_| matches!(question.kind, Kind::Postgresql | Kind::Mariadb))
         .and_then(filesystem::usage);
     let found = software(question, || match &question.kind {
         Kind::Unit(unit) => check_startable(&format!("{unit}.service"), mount),
@@ -194,10 +205,16 @@ pub fn readiness(question: &Question) -> Findings {
         Kind::Guest(_) => check_file(&guest_file(&question.name)),
         _ => Ok(()),
     });
+    let (data_outside, outside_remedy) =
+        mounted.and_then(outside::left_behind).map(|part| (part.what, part.remedy)).unzip();
+    let invalid = mounted.zip(found.postgresql.as_deref()).and_then(|(at, programs)| {
+        postgresql_conf::Server { programs, data: &at.join("postgresql") }.error(&question.name)
+    });
     Findings {
         is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES),
-        data_outside: space.and(mount).and_then(outside::left_behind),
-        invalid: space.and(mount).and_then(|at| postgresql_conf::error(&question.name, &found, at)),
+        data_outside,
+        outside_remedy,
+        invalid,
         ..found
     }
 }
@@ -304,7 +321,10 @@ fn check_kind(name: &str, kind: &Kind) -> Result<()> {
                 Err(anyhow!("tgtd must always run; run 'systemctl enable --now tgt' there"))
             }
         }
-        Kind::Container(_) => container::check_name_is_free(name),
+        Kind::Container(own) => {
+            container::check_name_is_free(name)?;
+            outside::of_image(own).map_or(Ok(()), |part| Err(part.into()))
+        }
         Kind::Guest(definition) => check_guest(name, definition),
         Kind::Postgresql | Kind::Mariadb | Kind::Lio | Kind::Nbd => Ok(()),
     }
@@ -348,11 +368,21 @@ fn check_startable(unit: &str, mount: Option<&Path>) -> Result<()> {
 
 /// Fails unless a unit exists and nothing but Pacemaker would start it.
 fn check_idle(unit: &str) -> Result<()> {
-    let shown = loaded_unit(unit, "ActiveState,UnitFileState")?;
-    let is = |state: &str| shown.lines().any(|line| line == state);
-    if is("UnitFileState=enabled") || !is("ActiveState=inactive") && !is("ActiveState=failed") {
+    let is_armed = |shown: &str| {
+        let is = |state: &str| shown.lines().any(|line| line == state);
+        is("UnitFileState=enabled") || !is("ActiveState=inactive") && !is("ActiveState=failed")
+    };
+    let shown = loaded_unit(unit, "ActiveState,UnitFileState,TriggeredBy")?;
+    // Sockets, timers and paths.
+    let triggers =
+        shown.lines().filter_map(|line| line.strip_prefix("TriggeredBy=")).flat_map(str::split_whitespace);
+    let armed = triggers
+        .filter(|one| loaded_unit(one, "ActiveState,UnitFileState").is_ok_and(|shown| is_armed(&shown)));
+    let armed = Vec::from_iter(armed.chain(is_armed(&shown).then_some(unit)));
+    if let Some(first) = armed.first() {
         bail!(
-            "{unit} is running or enabled, but only Pacemaker may start it; run 'systemctl disable --now {unit}' there"
+            "{first} is running or enabled, but only Pacemaker may start {unit}; run 'systemctl disable --now {}' there",
+            armed.join(" ")
         );
     }
     Ok(())
@@ -382,11 +412,6 @@ pub fn domain_name(definition: &str) -> Result<&str> {
     let name =
         definition.lines().find_map(|line| line.trim().strip_prefix("<name>")?.strip_suffix("</name>"));
     name.context("the guest's <name> must be on a line of its own")
-}
-
-pub fn owner(user: &str) -> Result<(u32, u32)> {
-    let found = User::from_name(user)?.with_context(|| format!("user {user} does not exist"))?;
-    Ok((found.uid.as_raw(), found.gid.as_raw()))
 }
 
 /// As `15` for PostgreSQL, `10.11` for MariaDB, and the ID of the image for a container.
@@ -457,6 +482,9 @@ pub fn install(question: &Question) -> Result<bool> {
     if let Kind::Guest(definition) = kind {
         vhost::allow(name, definition)?;
     }
+    if let (Kind::Unit(unit), Some((mount, _))) = (kind, &question.filesystem) {
+        unit_guard::install(unit, mount)?;
+    }
     match kind {
         Kind::Guest(definition) if !file::exists(&guest_file(name)) => {
             // First, so that no crash leaves a copy that would pass for the administrator's.
@@ -481,7 +509,7 @@ pub fn install_files(Question { name, kind, settings, .. }: &Question) -> Result
     if settings.files.is_empty() {
         return Ok(());
     }
-    files::install(name, &settings.files, kind.user().map(owner).transpose()?.map_or(0, |(_, gid)| gid))
+    files::install(name, &settings.files, kind.user().map(owner::ids).transpose()?.map_or(0, |(_, gid)| gid))
 }
 
 pub fn read_guest(name: &str) -> Result<String> {

@@ -18,7 +18,7 @@ use palisade_pacemaker::status::Status;
 use crate::nodes::Node;
 use crate::pacemaker::Pacemaker;
 
-/// Stores in the CIB what a later command could no longer find out. Each manager runs this periodically.
+/// Stores in the CIB what a later command could no longer find out, and guards the units. Each manager runs this periodically.
 pub fn record_findings() -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
@@ -26,7 +26,7 @@ pub fn record_findings() -> Result<()> {
     let Ok(cib) = pacemaker.cib() else { return Ok(()) };
     let services = Service::all(&cib);
     let failed_starts = failed_starts::update_all(pacemaker, &cib, &services);
-    failed_starts.and(outside::record_local(pacemaker, &services))
+    failed_starts.and(outside::record_local(pacemaker, &services)).and(service::unit_guard::update(&cib))
 }
 
 /// What a command does with a service through Pacemaker.

@@ -63,8 +63,8 @@ pub fn check_ready(nodes: &Nodes, service: &Service, question: &Question) -> Res
 ///
 /// Data that would stay behind is a warning too: the move may be urgent, or may lead back to that data.
 pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
-    if let Some(why) = check_start(question, from, to)?.filter(|_| from != to) {
-        notice(&format!("warning: {from}: {why}, and does not move with '{}'", question.name));
+    if let Some(part) = check_start(question, from, to)?.filter(|_| from != to) {
+        notice(&format!("warning: {from}: some state does not move with '{}': {part}", question.name));
     }
     Ok(())
 }
@@ -72,9 +72,7 @@ pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
 /// The same for a drill, which must not pass if data stays behind.
 pub fn check_failover(question: &Question, from: &str, to: &str) -> Result<()> {
     match check_start(question, from, to)? {
-        Some(why) => {
-            bail!("{from}: {why}, so a failover would leave that data behind; move it onto the volume")
-        }
+        Some(part) => bail!("{from}: a failover would leave data behind: {part}"),
         None => Ok(()),
     }
 }
@@ -94,7 +92,13 @@ fn check_start(question: &Question, from: &str, to: &str) -> Result<Option<Strin
         reasons.extend(requirements::mismatches(&question.kind, (from, own), (to, theirs)));
     }
     reasons.extend(of(from).and_then(|own| own.check_volume(&question.name).err()));
-    reasons.check().map(|()| of(from).and_then(|own| own.data_outside.clone()))
+    reasons.check().map(|()| of(from).and_then(Findings::outside))
+}
+
+/// Fails if a service that has started on `node` has state outside its volume.
+pub fn check_contained(node: &Node, question: Question) -> Result<()> {
+    let found: Findings = node.request(&Task::Service(local::Task::Readiness(question)))?;
+    found.outside().map_or(Ok(()), |part| Err(anyhow!("{}: {part}", node.name)))
 }
 
 /// Warns of the allowed networks that a database, which runs on `node`, would still refuse.

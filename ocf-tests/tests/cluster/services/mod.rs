@@ -28,7 +28,8 @@ fn on_replicas(lab: &Lab, line: &str) {
 
 #[track_caller]
 fn assert_nothing_is_left(lab: &Lab) {
-    let left = "ls /etc/drbd.d/*.res /var/lib/volumes/* /var/lib/palisade/*/*.json /etc/systemd/system/*/palisade@*; \
+    let left = "ls /etc/drbd.d/*.res /var/lib/volumes/* /var/lib/palisade/*/*.json /etc/systemd/system/*/palisade@* \
+                /etc/systemd/system/*/palisade-volume.conf; \
                 pidof palisaded; cibadmin -Q -o configuration | grep -E 'drbd|service_|link'";
     for node in NODES {
         assert_eq!(shell(lab, node, left).out, "", "{node}");
@@ -74,6 +75,10 @@ fn a_service_is_created_whole_or_not_at_all() {
     assert_nothing_is_left(&lab);
 
     let create = format!("palisade service create app --unit app --mount /srv/app {NEW} --ip 10.43.70.100");
+    lab.write("bob", "/etc/systemd/system/app.socket", "[Socket]\nListenStream=8000\n").unwrap();
+    succeeds(&lab, "bob", "systemctl start app.socket");
+    fails(&lab, "alice", &create, &["bob: app.socket is running or enabled"]);
+    succeeds(&lab, "bob", "systemctl stop app.socket");
     assert!(
         succeeds(&lab, "alice", &format!("{create} --dry-run"))
             .contains("primitive unit_app ocf:palisade:systemd")
@@ -94,6 +99,16 @@ fn a_service_is_created_whole_or_not_at_all() {
     fails(&lab, "alice", "palisade volume delete app --yes", &["belongs to a service"]);
 
     succeeds(&lab, "charlie", "palisade service move app alice && palisade service move app");
+    // Nothing starts the unit on the standby, even if an earlier release has created the service.
+    let stays_down = "systemctl start app && ! systemctl is-active app && ! ls /srv/app/starts";
+    succeeds(&lab, "alice", stays_down);
+    succeeds(&lab, "alice", "rm -r /etc/systemd/system/app.service.d && systemctl daemon-reload");
+    succeeds(&lab, "alice", &format!("palisade service record-failures && {stays_down}"));
+    // A process of the unit has a file open on the node's own disk.
+    let join = "echo $$ >/sys/fs/cgroup$(systemctl show --value -p ControlGroup app)/cgroup.procs";
+    succeeds(&lab, "bob", &format!("{join}; sleep 600 3<>/var/lib/orders </dev/null >/dev/null 2>&1 &"));
+    shows(&lab, "charlie", "palisade status | grep ^CRITICAL", "writes to /var/lib/orders");
+    succeeds(&lab, "bob", "rm /var/lib/orders");
     plans(&lab, "charlie", "palisade service move app", "app: would move from bob to alice");
     plans(&lab, "charlie", "palisade node maintenance bob on", "app: would move to another node");
     fails(&lab, "charlie", "palisade service move app charlie", &["only on alice and bob"]);
@@ -158,6 +173,13 @@ fn a_service_is_created_whole_or_not_at_all() {
     fails(&lab, "alice", &format!("{existing} {NEW}"), &["volume 'app' already exists"]);
     succeeds(&lab, "alice", "umount /mnt && palisade drbdadm secondary app");
     fails(&lab, "alice", existing, &["'postgresql' on the volume has data", "The volume 'app' is kept"]);
+    // A copy of Debian's instance, whose configuration still names the original.
+    let copy = "palisade drbdadm primary app && mount /dev/drbd100 /mnt && cd /etc/postgresql/*/main && \
+        cp -a postgresql.conf conf.d /var/lib/postgresql/*/main/PG_VERSION /mnt/postgresql && \
+        chown postgres /mnt/postgresql && umount /mnt && palisade drbdadm secondary app";
+    succeeds(&lab, "alice", copy);
+    fails(&lab, "alice", existing, &["data_directory (/var/lib/postgresql/", "hba_file (/etc/", "is kept"]);
+    on_replicas(&lab, "! pgrep -x postgres && ! findmnt /srv/app");
     let node = succeeds(
         &lab,
         "alice",
@@ -283,14 +305,25 @@ fn keeps_its_data(lab: &Lab, kind: &str, write: (&str, &str), read: &str) {
 
 #[test]
 #[ignore = "needs MariaDB: see ocf-tests/tiers.toml"]
-fn a_table_of_mariadb_outside_the_volume_is_reported() {
+fn all_state_of_mariadb_is_on_the_volume_or_reported() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
-    succeeds(&lab, "alice", &format!("palisade service create db --mariadb {NEW} --ip 10.43.70.100"));
+    let create =
+        format!("palisade service create db --mariadb {NEW} --ip 10.43.70.100").replace("200M", "300M");
+    let configure = |option: &str| {
+        on_replicas(&lab, &format!("printf '[mysqld]\\n{option}\\n' >/etc/mysql/mariadb.conf.d/90.cnf"));
+    };
+    configure("init_file=/etc/start.sql");
+    fails(&lab, "alice", &create, &["init_file (/etc/start.sql) is not on this volume", "rolled back"]);
+    assert_nothing_is_left(&lab);
+    on_replicas(&lab, "install -do mysql /var/log/mysql");
+    configure("log_bin=/var/log/mysql/binary\\ninnodb_log_group_home_dir=/var/log/mysql");
+    succeeds(&lab, "alice", &format!("{create} && ls /var/log/mysql | (! grep .)"));
     succeeds(&lab, "alice", "palisade service move db alice && install -do mysql /var/lib/out");
     let sql = |statement: &str| {
         succeeds(&lab, "alice", &format!("mariadb --socket /run/mysqld_db/mysqld.sock -e \"{statement}\""))
     };
+    assert!(sql("select @@log_bin_basename, @@sync_binlog").contains("/srv/db/mysql/binary\t1"));
     sql("create database shop");
     for engine in ["InnoDB", "MyISAM"] {
         healthy(&lab, "bob");
@@ -298,6 +331,33 @@ fn a_table_of_mariadb_outside_the_volume_is_reported() {
         shows(&lab, "bob", "palisade explain db", "points to /var/lib/out");
         sql("drop table shop.t");
     }
+
+    // As release 0.3.0 created it.
+    configure("log_bin=/var/log/mysql/binary");
+    succeeds(
+        &lab,
+        "alice",
+        "crm_resource -r mariadb_db -d config && crm_resource --wait && rm /srv/db/my.cnf",
+    );
+    let critical = "palisade status --timeout 30 | grep ^CRITICAL";
+    shows(
+        &lab,
+        "bob",
+        critical,
+        "(/var/log/mysql/binary) is not on this volume; run 'palisade service convert db'",
+    );
+    let pid = || succeeds(&lab, "alice", "crm_resource --wait && pidof mariadbd");
+    let before = pid();
+    succeeds(&lab, "bob", "palisade service convert db");
+    assert_eq!(pid(), before);
+    shows(&lab, "bob", critical, "change it in /srv/db/my.cnf");
+    succeeds(&lab, "alice", "echo log_bin=binary >>/srv/db/my.cnf");
+    shows(&lab, "bob", critical, "sync_binlog is not 1");
+    // The running server still has the old log.
+    succeeds(&lab, "alice", "echo sync_binlog=1 >>/srv/db/my.cnf");
+    shows(&lab, "bob", critical, "writes to /var/log/mysql/binary");
+    succeeds(&lab, "bob", "palisade service restart db");
+    healthy(&lab, "bob");
 }
 
 /// NFS and LIO need a kernel of their own: `ocf-tests/vmlab/test-exports`.

@@ -71,9 +71,20 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     };
     sql("create tablespace inside location '/srv/db/in'");
     healthy(&lab, "bob");
+    // Settings that the next start would use.
+    succeeds(&lab, "alice", "cd /srv/db/postgresql; cp postgresql.conf /root; cp -a pg_hba.conf /etc");
+    succeeds(&lab, "alice", r#"echo "hba_file = '/etc/pg_hba.conf'" >/etc/more.conf"#);
+    succeeds(&lab, "alice", r#"echo "include '/etc/more.conf'" >>/srv/db/postgresql/postgresql.conf"#);
+    shows(
+        &lab,
+        "bob",
+        "palisade status | grep ^CRITICAL",
+        "hba_file (/etc/pg_hba.conf), include (/etc/more.conf)",
+    );
+    succeeds(&lab, "alice", "cp /root/postgresql.conf /srv/db/postgresql");
     sql("create tablespace outside location '/var/lib/out'");
-    shows(&lab, "bob", "palisade status | grep ^WARNING", "not on this volume");
-    fails(&lab, "bob", "palisade service drill db", &["would leave that data behind"]);
+    shows(&lab, "bob", "palisade status | grep ^CRITICAL", "not on this volume");
+    fails(&lab, "bob", "palisade service drill db", &["would leave data behind"]);
     assert!(
         succeeds(&lab, "bob", "palisade service move db --dry-run 2>&1").contains("does not move with 'db'")
     );
@@ -119,7 +130,7 @@ fn a_tablespace_outside_the_volume_and_a_failed_service_are_reported() {
     let mount = "d=/dev/drbd/by-res/more/0; mkfs.ext4 -q $d && mount $d /var/lib/out";
     succeeds(&lab, "alice", &format!("{create} && {mount} && install -do postgres /var/lib/out/space"));
     sql("create tablespace more location '/var/lib/out/space'");
-    shows(&lab, "bob", "palisade status | grep ^WARNING", "not on this volume");
+    shows(&lab, "bob", "palisade status | grep ^CRITICAL", "not on this volume");
     let agent = "ocf:palisade:Filesystem device=/dev/drbd/by-res/more/0 directory=/var/lib/out fstype=ext4";
     succeeds(
         &lab,
@@ -174,6 +185,24 @@ fn another_host_with_the_address_of_a_service_is_reported() {
     assert!(is_reported("six"));
     succeeds(&lab, "charlie", "ip address add fd43::1/64 dev eth0 nodad");
     assert!(!is_reported("six"));
+
+    // Nor does a fenced node that keeps the addresses prevent their first start on the standby.
+    succeeds(
+        &lab,
+        "charlie",
+        "for a in 10.43.70.100/24 fd43::100/64 fd43::1/64; do ip address del $a dev eth0; done",
+    );
+    succeeds(&lab, "bob", "rm -f /run/resource-agents/palisade-IPaddr2-*/checked");
+    succeeds(
+        &lab,
+        "alice",
+        "systemctl mask --runtime --now palisade-sentinel && systemctl kill --signal=STOP corosync",
+    );
+    for address in ["10.43.70.100/24", "fd43::100/64"] {
+        shows(&lab, "bob", "ip address show eth0", address);
+        assert!(succeeds(&lab, "alice", "ip address show eth0").contains(address));
+    }
+    assert_eq!(succeeds(&lab, "bob", "ls /run/resource-agents/palisade-IPaddr2-*/checked | wc -l"), "2\n");
 }
 
 #[test]
@@ -196,8 +225,15 @@ fn a_drill_finds_a_standby_that_cannot_start_the_service() {
     succeeds(&lab, "alice", &format!("palisade service create db --postgresql {NEW} --ip 10.43.70.101"));
     succeeds(&lab, "alice", "palisade service move app alice && palisade service move db bob");
     assert_eq!(succeeds(&lab, "alice", "stat -c '%U %a' /srv/app"), "www-data 750\n");
-    succeeds(&lab, "bob", "systemctl start app");
-    shows(&lab, "charlie", "palisade status --timeout 30 | cat", "bob: app: unit runs without its volume");
+    let unguarded =
+        "printf '[Unit]\\nConditionPathIsMountPoint=\\n' >/etc/systemd/system/app.service.d/zz.conf";
+    succeeds(&lab, "bob", &format!("{unguarded} && systemctl daemon-reload && systemctl start app"));
+    shows(
+        &lab,
+        "charlie",
+        "palisade status --timeout 30 | grep ^CRITICAL",
+        "bob: app: unit runs without its volume",
+    );
     for (drill, from) in [("db", "bob"), ("app --connect 10.43.70.100:8000", "alice")] {
         let report = succeeds(&lab, "charlie", &format!("palisade service drill {drill} --json"));
         let report: serde_json::Value = serde_json::from_str(&report).unwrap();

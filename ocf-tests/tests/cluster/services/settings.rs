@@ -210,7 +210,16 @@ fn a_container_keeps_its_data_and_survives_a_bad_image() {
         &["cannot find the image", "bob: Podman already has"],
     );
     succeeds(&lab, "bob", "podman rm palisade_web");
+    on_replicas(&lab, "tar cT /dev/null | podman import -c 'VOLUME /www/db' - localhost/web:3");
+    fails(&lab, "charlie", &create.replace("web:1", "web:3"), &["has a VOLUME at /www/db"]);
     succeeds(&lab, "charlie", &format!("{create} && {create} && palisade service move web alice"));
+    succeeds(
+        &lab,
+        "alice",
+        "podman exec -du 0 palisade_web sh -c 'exec 3<>/orders; while test -e /orders; do sleep 1; done'",
+    );
+    shows(&lab, "bob", "palisade status --timeout 30 | grep ^CRITICAL", "writes to /orders");
+    succeeds(&lab, "alice", "podman exec -u 0 palisade_web sh -c 'rm /orders'");
     fails(
         &lab,
         "charlie",

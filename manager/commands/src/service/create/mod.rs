@@ -211,6 +211,7 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
     // Clients can reach it from now on, so the volume may hold data that exists nowhere else.
     created.volume = false;
     sessions::wait_listening(nodes, &service, &node)?;
+    sessions::check_contained(nodes.get(&node)?, service.question(&pacemaker.cib()?)?)?;
     sessions::warn_of_refused_clients(nodes.get(&node)?, question);
     if let Some(endpoint) = service.endpoint().filter(|_| question.settings.allow.is_empty()) {
         let failed = nodes
@@ -233,6 +234,9 @@ fn roll_back(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &Cre
         nodes.each::<Option<Intent>>(|_| Some(Task::Service(local::Task::ReadIntent(name.clone()))))?;
         if let Ok(service) = Service::find(&pacemaker.cib()?, name) {
             remove_from_cluster(pacemaker, &service, nodes)?;
+        } else if let Kind::Unit(unit) = &plan.question.kind {
+            let is_replica = |node: &str| plan.replicas.iter().any(|replica| replica == node);
+            everywhere(&nodes.only(is_replica), local::Task::ReleaseUnit(unit.clone()))?;
         }
         let has_file = |node: &str| created.guest_files.iter().any(|with| with == node);
         nodes.chosen::<()>(has_file, &Task::Service(local::Task::RemoveGuest(name.clone())))?;

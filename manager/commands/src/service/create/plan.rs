@@ -444,6 +444,10 @@ fn inspect_replicas(
     let Some((first, own)) = answers.first() else { return Findings::default() };
     for (node, theirs) in &answers {
         reasons.extend(requirements::mismatches(&question.kind, (first, own), (node, theirs)));
+        if question.kind == Kind::Mariadb && !theirs.stores_options {
+            reasons
+                .push(anyhow!("{node}: its release cannot put MariaDB's options on the volume; upgrade it"));
+        }
     }
     // Only a node with that network can ask it.
     if let (Some(address), Some(_), Ok(node)) = (question.address, own.prefix, nodes.get(first)) {
