@@ -27,7 +27,7 @@ use palisade_node::backup::catalog::{Backup, State};
 use palisade_remote::operation::Holder;
 use palisade_ui::notice;
 
-const PARTIAL: &str = "it lacks data that the database keeps outside its volume";
+const PARTIAL: &str = "it lacks data that the service keeps outside its volume";
 
 /// How a command has done its work. The number is the exit status.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
