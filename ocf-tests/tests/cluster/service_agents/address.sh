@@ -38,7 +38,7 @@ runtime.members.2.status (str) = $2" >/usr/local/sbin/corosync-cmapctl
 }
 # Other traffic does not make the holder a member.
 member "${own%/*}1" joined
-while sleep 0.01; do ip neighbour flush dev front && ping -qc 1 -W 1 "${3%/*}" >/dev/null || true; done &
+while sleep 0.01; do { ip neighbour flush dev front; ping -qc 1 -W 1 "${3%/*}"; } >/dev/null || true; done &
 expect 1 start lease=2
 kill $!
 # A member that Corosync has lost may keep the address.
