@@ -354,13 +354,10 @@ fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     for node in ["alice", "bob", "charlie"] {
         succeeds(&lab, node, unmount);
     }
-    let install = |node| {
-        succeeds(
-            &lab,
-            node,
-            "cp -a --remove-destination /mnt/new/usr/sbin /mnt/new/usr/lib /usr && systemctl daemon-reload",
-        )
-    };
+    // By renaming, as a package manager does: Pacemaker may call an agent at any moment.
+    let replace = "cd /mnt/new && for file in $(find usr/sbin usr/lib ! -type d); do \
+        mkdir -p /${file%/*} && cp -a $file /$file.new && mv -T /$file.new /$file || exit; done";
+    let install = |node| succeeds(&lab, node, &format!("{replace} && systemctl daemon-reload"));
     succeeds(
         &lab,
         "alice",
